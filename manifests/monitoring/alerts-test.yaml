@@ -64,6 +64,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdNodeDown", instance="a"}', value: 1}
 
+  - name: one pod is refused until the StatefulSet is scaled up, and another only for a moment
+    interval: 30s
+    input_series:
+      - {series: 'ringhold_decommission_refused{job="db", instance="a"}', values: 1x5 0x3}
+      - {series: 'ringhold_decommission_refused{job="db", instance="b"}', values: 1 1 0x7}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - eval_time: 2m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdDecommissionRefused", instance="a"}', value: 1}
+      - {eval_time: 4m, expr: *firing}
+
   - name: healing is blocked, and another node leads the system group meanwhile
     interval: 5s
     input_series:

@@ -70,6 +70,15 @@ groups:
           summary: "{{ $labels.instance }} is down or not ready."
           runbook: docs/operate/troubleshoot.md#a-node-is-down-or-keeps-crashing
 
+      # Kubernetes kills the pod when its grace period ends. Until then the Service of the peers keeps it as a target.
+      - alert: RingholdDecommissionRefused
+        expr: ringhold_decommission_refused == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} was scaled away and will be killed, but the replication factor needs it."
+          runbook: docs/operate/troubleshoot.md#a-scale-down-is-refused
+
       # Only the leader of the system group reports it, so the sum goes on when another node takes over.
       - alert: RingholdHealingBlocked
         expr: sum by (namespace, job) (ringhold_healing_blocked_nodes) > 0

@@ -86,9 +86,9 @@ def start_pod_upkeep(
     async def look_for_missing_pods() -> None:
         while True:
             await clock.sleep(CHECK_INTERVAL_S)
-            # A node that is cut off may have missed that the others were removed.
-            if node.is_ready and not is_stopping.is_set() and not node.replication.liveness.is_isolated:
-                await keeper.check(node.topology_store.topology, node.replication.liveness.is_peer_alive)
+            if node.is_ready and not is_stopping.is_set():
+                liveness = node.replication.liveness
+                await keeper.check(node.topology_store.topology, liveness.is_peer_alive, is_alone=liveness.is_isolated)
 
     node.supervisor.spawn("missing pods", look_for_missing_pods())
     node.supervisor.spawn("only pod", confirm_only_pod(node.membership.bootstrap, api, clock, warn))
@@ -140,7 +140,7 @@ class MissingPods:
         self._misses: dict[str, int] = {}
         self._problem = ""
 
-    async def check(self, topology: Topology, is_alive: Callable[[str], bool]) -> None:
+    async def check(self, topology: Topology, is_alive: Callable[[str], bool], *, is_alone: bool = False) -> None:
         """Scale up if members lack pods. The API server is asked only while members are down."""
         others = [node for node in topology.nodes if node.state is not NodeState.REMOVED and node.name != self._pod]
         self._misses = {node.id: self._misses.get(node.id, 0) + 1 for node in others if not is_alive(node.id)}
@@ -149,6 +149,10 @@ class MissingPods:
             return
         try:
             found = await self._api.fetch()
+            # A node that is cut off may have missed that others were removed. But they can't have left it as the only
+            # pod without its help, and they don't leave fewer pods than the replication factor.
+            if is_alone and found.replicas >= max(2, topology.replication_factor):
+                return
             if (needed := replicas_needed(topology, down, self._pod, found)) > found.replicas:
                 await self._api.scale(found, needed)
                 self._warn("stateful_set_scaled", before=found.replicas, replicas=needed)

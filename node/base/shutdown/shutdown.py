@@ -234,13 +234,16 @@ class Shutdown:
             await asyncio.gather(task, return_exceptions=True)  # the supervisor reports exceptions
 
     async def _decommission(self, refused: asyncio.Event) -> None:
+        """Request the decommission. A pod repeats that even after a success, because the cluster may cancel it."""
         last_reason = ""
-        while reason := await self._request_decommission():
-            if reason != last_reason:
+        while True:
+            reason = await self._request_decommission()
+            if reason and reason != last_reason:
                 self.warn("decommission_refused", reason=reason)
             last_reason = reason
             if not self.outlasts_refusal:
-                refused.set()
+                if reason:
+                    refused.set()
                 return
             await self.clock.sleep(POLICY_CHECK_INTERVAL_S)
 

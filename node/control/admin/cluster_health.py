@@ -253,6 +253,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from majority_problems(report)
     yield from partition_problems(report)
     yield from node_problems(report)
+    yield from refusal_problems(report)
     yield from replica_problems(report)
     yield from lag_problems(report)
     yield from transfer_problems(report)
@@ -401,6 +402,16 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from disk_problems(report)
     yield from slow_disk_problems(report)
     yield from leadership_problems(report)
+
+
+def refusal_problems(report: ClusterReport) -> Iterator[Problem]:
+    """Pods that were scaled away and must stay. They serve, but Kubernetes will kill them, and with them quorums."""
+    refused = {node for node, each in report.descriptions.items() if each.is_decommission_refused}
+    if names := sorted(node.name for node in report.topology.nodes if node.id in refused):
+        are = count_text(len(names), "node is", "nodes are")
+        needed = f"needed for the replication factor of {report.topology.replication_factor}"
+        message = f"{are} {needed}, but terminating, and will be killed when the grace period ends: {listed(names)}"
+        yield DEGRADED, "DECOMMISSION_REFUSED", message
 
 
 def leadership_problems(report: ClusterReport) -> Iterator[Problem]:

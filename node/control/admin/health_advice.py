@@ -19,6 +19,7 @@ HEALTH_ADVICE = {
     "COPY_STALLED": "Remove the cause that it names, and the transfer resumes by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "NODE_STOPPING": "Start it again when it has stopped.",
+    "DECOMMISSION_REFUSED": "Scale the StatefulSet up again, or accept fewer copies with `ringhold cluster set rf=N`.",
     "UNDER_REPLICATED": (
         "Stop no other node until the replicas are back. If all nodes run and nothing moves, repeat "
         "`ringhold cluster set rf=N` with the present number."

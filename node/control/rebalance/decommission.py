@@ -46,6 +46,8 @@ class Decommission:
         self._members = members
         self._clock = clock
         self._log = log
+        self.is_refused = False
+        """Whether this node wants to leave, and the cluster has refused its last request."""
 
     @property
     def is_member(self) -> bool:
@@ -63,10 +65,16 @@ class Decommission:
                 check_machine_may_leave(self._store.topology, name)
             return cluster_pb2.ClusterOperation(decommission=name)
 
-        await self._change_state(operation, {NodeState.LEAVING, NodeState.REMOVED})
+        try:
+            await self._change_state(operation, {NodeState.LEAVING, NodeState.REMOVED})
+        except RingholdError:
+            self.is_refused = True
+            raise
+        self.is_refused = False
 
     async def recommission_self(self) -> None:
         """Cancel the decommissioning. Return when this node is not LEAVING. It is REMOVED if it is too late."""
+        self.is_refused = False
         await self._change_state(
             lambda name: cluster_pb2.ClusterOperation(recommission=name),
             set(NodeState) - {NodeState.LEAVING},

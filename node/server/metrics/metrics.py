@@ -202,6 +202,8 @@ class NodeCollector:
         yield gauge("ringhold_index_build_partitions", building, self._node.indexes.builder.unfinished_partitions)
         is_ready = not self._node.reason_not_ready()
         yield gauge("ringhold_ready", "1 if the node is ready, as `/health/ready` reports it.", int(is_ready))
+        refused = "1 if the node was told to leave, but the replication factor needs it."
+        yield gauge("ringhold_decommission_refused", refused, int(described.is_decommission_refused))
         skew = "How far the node's wall clock is ahead of the median of all machines. Credentials expire by it."
         yield gauge("ringhold_clock_skew_seconds", skew, described.clock_skew_s)
         yield gauge("ringhold_topology_epoch", "Epoch of the topology that the node uses.", described.topology_epoch)

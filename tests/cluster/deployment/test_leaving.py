@@ -143,6 +143,10 @@ def test_pods_serve_until_the_replication_factor_lets_them_go(
             node.signal(signal.SIGTERM)
             wait_until(lambda: "decommission_refused" in node.output, "the pod is refused")  # noqa: B023
         client.set("key", "value")
+        status = client.admin.status()
+        assert status.health == "DEGRADED"
+        assert {each.reason: each.message for each in status.problems}["DECOMMISSION_REFUSED"].endswith("2, node-3")
+        assert ["\nringhold_decommission_refused 1" in metrics_of(node) for node in pods] == [False, True, True]
         client.admin.set_replication_factor(1)
         assert [node.wait(LEAVE_S) for node in surplus] == [0, 0]
         assert last.terminate() == 0
@@ -152,6 +156,20 @@ def test_pods_serve_until_the_replication_factor_lets_them_go(
         assert not last.is_ready()
         fake.scale(1, SET)
         assert client.get("key").value == b"value"
+
+
+@pytest.mark.exhaustive
+def test_a_lone_survivor_scales_up_again(fake: FakeKubernetes, pods: Sequence[NodeProcess]) -> None:
+    """As after the grace period of a refused scale-down, and again if it restarts as the only pod."""
+    last, *killed = pods
+    fake.scale(1, SET)
+    for node in killed:
+        node.kill()
+    wait_until(lambda: "stateful_set_scaled before=1 replicas=3" in last.output, "it has scaled up", LEAVE_S)
+    last.kill()
+    fake.scale(1, SET)
+    last.start()
+    wait_until(lambda: fake.sets[SET]["spec"]["replicas"] == 3, "it has scaled up again", LEAVE_S)
 
 
 def names(nodes: Sequence[NodeProcess]) -> list[str]:

@@ -93,7 +93,8 @@ def test_scale_to_one(store):
     with store.writing():
         store.shell("kubectl scale statefulset ringhold --replicas=1")
         store.plane.wait_until(lambda: "ringhold cluster set rf=" in store.log("ringhold-2"), "a pod is refused")
-        store.shell("kubectl exec ringhold-0 -- ringhold health")
+        with store.client() as client:
+            assert "DECOMMISSION_REFUSED" in {problem.reason for problem in client.admin.status().problems}
         store.shell("kubectl exec ringhold-0 -- ringhold cluster set rf=1")
         store.wait_for_pods(1)
     store.shell("kubectl delete pod ringhold-0")

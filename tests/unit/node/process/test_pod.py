@@ -25,7 +25,7 @@ from ringhold.node.process.pod import (
 from ringhold.node.state.datadir.directory import DataDirectory
 from ringhold.node.state.own_records.topology_store import TOPOLOGY_KEY
 from ringhold.node.state.storage.checksums import add_checksum
-from ringhold.ring.changes import decommission
+from ringhold.ring.changes import decommission, with_replication_factor
 from ringhold.ring.placement import initial_topology
 
 FIVE = initial_topology("c", "id", 32, 3, [node_record(str(number), zone="stored") for number in range(5)])
@@ -111,6 +111,16 @@ async def test_a_pod_scales_its_stateful_set_to_the_cluster(fake: FakeKubernetes
     for _ in range(2):
         await pods.check(FIVE, {"1", "2"}.__contains__)
     assert events == ["stateful_set_scaled", "stateful_set_not_checked"]
+
+
+@pytest.mark.parametrize(("factor", "replicas", "after"), [(3, 1, 5), (1, 1, 5), (3, 2, 5), (3, 3, 3), (1, 2, 2)])
+async def test_a_lone_pod_scales_up_unless_it_may_have_missed_a_scale_down(fake, factor, replicas, after) -> None:
+    fake.scale(replicas, "name")
+    api = stateful_set_api(config_of(fake), BootClock())
+    pods = MissingPods(api=api, pod="name-0", warn=lambda *_, **__: None)
+    for _ in range(MISSING_CHECKS_MIN):
+        await pods.check(with_replication_factor(FIVE, factor), lambda _: False, is_alone=True)
+    assert (await api.fetch()).replicas == after
 
 
 async def test_an_old_engine_is_deleted_once_the_new_node_has_caught_up(tmp_path: Path) -> None:

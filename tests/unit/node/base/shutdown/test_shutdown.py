@@ -188,7 +188,7 @@ async def test_a_decommissioned_node_stops_after_its_removal() -> None:
     await run_ready_tasks()
     assert node.stopped.is_set()
     assert node.events == ["node_decommissioning", SelfRemoved()]
-    assert node.decommission.calls == ["decommission"]
+    assert set(node.decommission.calls) == {"decommission"}
     await node.end()
 
 
@@ -220,7 +220,7 @@ async def test_a_decommission_is_cancelled_if_the_set_grows_again(is_leaving: bo
     node.decommission.may_recommission.set()
     await run_ready_tasks()
     assert node.stopped.is_set()
-    assert node.decommission.calls == ["decommission", *([] if is_leaving else ["cancelled"]), "recommission"]
+    assert node.decommission.calls[-2:] == ["decommission" if is_leaving else "cancelled", "recommission"]
     assert node.events == ["node_decommissioning", "decommission_cancelled", StopDecided(StopAction.RESTART)]
     await node.end()
 
@@ -310,6 +310,19 @@ async def test_a_node_whose_recommission_is_refused_restarts() -> None:
         "recommission_refused",
         StopDecided(StopAction.RESTART),
     ]
+    await node.end()
+
+
+@virtual_time
+async def test_a_pod_asks_again_if_the_cluster_has_cancelled_its_decommission() -> None:
+    """Otherwise it would be killed at the end of its grace period, without a word."""
+    node = await started(FakePolicy(StopAction.DECOMMISSION))
+    node.decommission.may_decommission.set()
+    await node.terminate()
+    await pass_time(AFTER_CHECK_S)
+    node.decommission.refusal = refused("too few nodes would be left")
+    await pass_time(3 * AFTER_CHECK_S)
+    assert node.events == ["node_decommissioning", "decommission_refused"]
     await node.end()
 
 

@@ -54,6 +54,8 @@ class Case:
     """The nodes that can't confirm their access rules."""
     earlier: str = ""
     """The nodes whose release does not report that."""
+    refused: str = ""
+    """The nodes that may not leave."""
 
 
 def report_of(case: Case) -> ClusterReport:
@@ -63,6 +65,7 @@ def report_of(case: Case) -> ClusterReport:
         node: DescribeReply(
             led_groups=led if node == answering[0] else [],
             has_outdated_rules=None if node in case.earlier else node in case.outdated,
+            is_decommission_refused=node in case.refused,
             leadership_blockers=[case.blockers[node]] if node in case.blockers else [],
             unhealthy_replicas=[
                 UnhealthyReplica(group=at, status=why) for at, why in case.unhealthy.get(node, {}).items()
@@ -236,6 +239,19 @@ CASES = {
     ),
     "a slow link": Case(
         HEALTHY, [("LINK_SLOW", "1 node lacks the bandwidth to lead: name-b")], blockers={"b": "link slow"}
+    ),
+    "pods that were scaled away below the replication factor": Case(
+        DEGRADED,
+        [
+            (
+                "DECOMMISSION_REFUSED",
+                (
+                    "2 nodes are needed for the replication factor of 3, but terminating, and will be killed when the "
+                    "grace period ends: name-b, name-c"
+                ),
+            )
+        ],
+        refused="bc",
     ),
     "a stopping node": Case(DEGRADED, [("NODE_STOPPING", "1 node is stopping: name-c")], blockers={"c": "draining"}),
 }
