@@ -381,8 +381,8 @@ def ring_view(topology: "ClusterTopology") -> OutputView:
 
 
 def ring_table(topology: "ClusterTopology") -> "RenderableType":
-    """One column for each node."""
-    names = [node.name for node in topology.nodes]
+    """One column for each member. A removed node may have the name of the one that has replaced it."""
+    names = [node.name for node in topology.nodes if node.state != "REMOVED"]
     table = borderless_table()
     table.show_footer = True
     table.add_column("partition", justify="right", footer="leads")

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 
 import pytest
 from support.console import PlainBrowser, Shown
+from support.dead_nodes import five_nodes, kill_until_dead
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 
@@ -446,11 +447,28 @@ def test_an_outdated_plan_is_shown_again(served: Served) -> None:
     """A sign-out makes a new epoch and needs no right, so it must not outdate a plan."""
     browser = served.browser()
     form = browser.get("plan", action="uncordon", node="node-1").form
-    served.browser("nobody").post("sign-out")
     again = browser.post("plan", **form | {"effects": "of another plan"})
     assert "has changed since the plan" in again.text
     served.browser("nobody").post("sign-out")
     assert browser.post("plan", **again.form).status == 303
+
+
+@pytest.mark.long
+def test_a_plan_does_not_outlast_the_death_of_a_node(tmp_path: Path) -> None:
+    """A decommission is shown again with its warning, and a removal that would prolong an outage is refused."""
+    with five_nodes(tmp_path) as (living, first, second), Client(living.grpc, timeout=60) as client:
+        browser = PlainBrowser(living.http)
+        decommission = browser.get("plan", action="decommission", node=living.name).form
+        kill_until_dead(first, client)
+        again = browser.post("plan", **decommission).text
+        assert "has changed since the plan" in again
+        assert f"{first.name} is down" in again
+        removal = browser.get("plan", action="remove", node=first.name).form
+        kill_until_dead(second, client)
+        for shown in (browser.get("plan", action="remove", node=first.name), browser.post("plan", **removal)):
+            assert "too few of the other replicas run" in shown.text
+            assert "The plan" not in shown.text
+        assert {node.state for node in client.admin.topology().nodes} == {"NORMAL"}
 
 
 def test_indented_json_may_be_larger_than_a_value(served: Served) -> None:

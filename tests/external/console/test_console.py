@@ -13,7 +13,8 @@ from external.console.browser import NARROW, WIDE, chromium, sign_in
 from external.console.lagging import relayed_cluster
 from external.console.shop import PAGES, Shop, running_shop
 from playwright.sync_api import Browser, Locator, Page, expect
-from support.nodes import node_processes, run_ringhold, running_nodes
+from support.dead_nodes import five_nodes, kill_until_dead
+from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold import Client, Grant, Right, Role
 from ringhold.api.client import DeleteRole, DeleteUser, RevokeToken, Set, User
@@ -537,6 +538,43 @@ def test_the_plan_of_a_decommission_knows_of_a_dead_node(browser: Browser, tmp_p
         expect(page.locator("form .notice").first).to_contain_text(re.compile(r"node-4 is down, so \d+ of the moves"))
         expect(page.get_by_role("row", name="node-4").first.get_by_role("cell").nth(1)).to_have_text("0")
         check_looks(page)
+
+
+def test_a_decommission_is_shown_again_if_a_node_has_died_since_its_plan(browser: Browser, tmp_path: Path) -> None:
+    """With the warning. The second confirmation counts."""
+    with five_nodes(tmp_path) as (living, dead, leaving), Client(living.grpc) as client, browser.new_page() as page:
+        page.goto(f"http://{living.http}/console/ring")
+        page.get_by_role("link", name=f"Decommission {leaving.name}").click()
+        confirm = page.get_by_role("button", name=f"Decommission {leaving.name}")
+        expect(confirm).to_be_visible()
+        kill_until_dead(dead, client)
+        confirm.click()
+        expect(page.get_by_role("alert")).to_contain_text("has changed since the plan")
+        expect(page.locator("form .notice").first).to_contain_text(f"{dead.name} is down")
+        assert {node.state for node in client.admin.topology().nodes} == {"NORMAL"}
+        confirm.click()
+        expect(page).to_have_url(re.compile("/console/ring"))
+        assert {node.name: node.state for node in client.admin.topology().nodes}[leaving.name] != "NORMAL"
+
+
+def test_a_node_whose_restart_ends_an_outage_is_not_removed(browser: Browser, tmp_path: Path) -> None:
+    """Neither by a plan from before the outage, nor by a new one."""
+    with five_nodes(tmp_path) as (living, first, second), Client(living.grpc) as client, browser.new_page() as page:
+        kill_until_dead(first, client)
+        page.goto(f"http://{living.http}/console/ring")
+        page.get_by_role("link", name=f"Remove {first.name}").click()
+        confirm = page.get_by_role("button", name=f"Remove {first.name}")
+        expect(confirm).to_be_visible()
+        kill_until_dead(second, client)
+        confirm.click()
+        expect(page.get_by_role("alert")).to_contain_text("Start the nodes that are down")
+        page.get_by_role("link", name="Go to").click()
+        page.get_by_role("link", name=f"Remove {first.name}").click()
+        expect(page.get_by_role("alert")).to_contain_text(f"may need {first.name} for a majority")
+        expect(confirm).to_have_count(0)
+        check_looks(page)
+        first.start()
+        wait_until(lambda: not client.admin.status().unavailable_partitions, "the outage has ended")
 
 
 def test_the_overview_names_dead_nodes(stranger: Page, shop: Shop) -> None:

@@ -35,7 +35,7 @@ SERVED = [route for route in ROUTES if route[1] not in ("", "ring", "activity")]
 """The others need the reports of other nodes, and take no input but a number."""
 NAMES = (
     *("key", "value", "notation", "version", "ttl", "prefix", "page", "after", "index", "equals", "from", "to", "type"),
-    *("where", "leading", "hash_tag", "explain", "name", "fields", "action", "node", "epoch", "token", "then"),
+    *("where", "leading", "hash_tag", "explain", "name", "fields", "action", "node", "effects", "token", "then"),
     *("roles", "rights", "expires_in", "purpose", "requests_per_s_max"),
     *("filter", "order", "allow_scan", "count", "columns", "stored", "tree", "age", "field1", "field2", "ended"),
     *("form_id", "replace", "created", "smaller", "turn"),

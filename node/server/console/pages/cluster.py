@@ -149,7 +149,7 @@ def effects_of(answer: cluster_pb2.ChangeResponse) -> str:
 async def change_node(visit: Visit) -> RenderedPage | web.Response:
     """Make the confirmed change. If its plan is outdated, show the new plan instead."""
     answer = await visit.run(change_request(visit, dry_run=True))
-    if answer.epoch != visit.number("epoch") and effects_of(answer) != visit.text("effects"):
+    if effects_of(answer) != visit.text("effects"):  # also in the same epoch, which the death of a node does not change
         visit.error = error_for(
             Reason.CHANGE_REFUSED, "the cluster has changed since the plan was made: check it again"
         )

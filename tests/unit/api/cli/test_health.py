@@ -260,6 +260,18 @@ def test_ring_says_what_the_node_does_not_know() -> None:
     assert written.get().count("●") == 2 + 1
 
 
+def test_ring_has_no_column_for_a_removed_node() -> None:
+    """It would show the replicas of the node that has taken its name."""
+    a, b, c = (each.node for each in status_of("a", "b", "c").nodes)
+    nodes = (a, replace(b, id="old", state="REMOVED"), b, replace(c, state="REMOVED"))
+    screen = Console(width=100, color_system=None)
+    with screen.capture() as written:
+        screen.print(ring_view(ClusterTopology("c", "id", 1, 3, nodes, (Partition(0, ("a", "b"), "a", 0),))).table())
+    lines = [line.split() for line in written.get().splitlines()]
+    assert ["partition", "a", "b"] in lines
+    assert ["0", "●", "○"] in lines
+
+
 def test_ring_of_many_nodes_is_a_list() -> None:
     """`ring` prints a list if there are too many nodes for one column each."""
     names = [f"ringhold-{number}" for number in range(9)]
