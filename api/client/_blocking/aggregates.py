@@ -22,7 +22,7 @@ def fetch_aggregate(
 ) -> Aggregate:
     """Merges the *parts* (partial aggregates) of each page once it has arrived, so a retry counts none twice."""
     report = new_report(named, groups_max)
-    request = AggregateRequest(criteria=criteria, aggregation=named.aggregation.message())
+    request = AggregateRequest(criteria=criteria, aggregation=named.aggregation.message(), merges_rivals=True)
     for page in all_pages(sender, request, timeout):
         finished(report.merged.add(page.parts))  # `finished` runs it without the pauses that a node would make
         report.examined += page.examined

@@ -16,9 +16,11 @@ from ringhold.api.errors import Reason, error_for, format_key
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
 
 from ..indexes.conversions import Conversion
+from ..indexes.text_times import offset_of
 from ..slicing import Sliced
 from .aggregations import AGGREGATIONS_CACHED_MAX, Aggregation, Field, Function, Measure, Period
 from .columns import CELL_WORK, ColumnReader
+from .extreme_times import Rivals
 from .values import (
     EXACT,
     NUMBER,
@@ -29,8 +31,6 @@ from .values import (
     VALUE_BYTES_MAX,
     Ranked,
     Unusable,
-    from_order,
-    in_order_of,
     key_text,
     limited,
     packed,
@@ -49,6 +49,9 @@ FRAME_BYTES = 16
 
 PLAIN_BYTES_MAX = 56
 """The maximum size of a sum of plain numbers as JSON."""
+
+RIVALS_BYTES_MAX = 2 * (36 + FRAME_BYTES)
+"""What the two rivals of a time add to a part (extreme_times.py)."""
 
 KNOWN_KEYS_BYTES_MAX = 256 * 1_024
 """The size of each `GroupField`'s cache of keys. A full cache is cleared."""
@@ -152,6 +155,7 @@ class Counts:
         self.measure = measure
         self.counts: Counter[int] = Counter()
         self.width = PLAIN_BYTES_MAX
+        self.rivals: dict[int, Rivals] = {}
 
     def add(self, column: Column, _batch: Batch) -> Sliced[None]:
         self.counts.update(column.slots)
@@ -217,14 +221,19 @@ class Extremes(Counts):
                 best[slot] = value
         self.counts.update(slots)
         yield 2 * CELL_WORK * len(slots)
+        if column.numbers is None and self.measure.reads_times:
+            for slot, (rank, text) in zip(slots, values, strict=True):
+                if rank == TEXT and offset_of(text) is not None:
+                    (self.rivals.get(slot) or self.rivals.setdefault(slot, Rivals(self.measure))).offer(text)
+                    yield VALUE_WORK
 
     def _read(self, text: bytes, field: Field) -> Ranked:
         value = packed(read_value(text, field))
         self.width = max(self.width, len(limited(value_text(value)).encode()))
-        return in_order_of(self.measure, value)
+        return value
 
     def text(self, slot: int) -> str:
-        return value_text(from_order(self._best[slot])) if slot in self._best else "null"
+        return value_text(self._best[slot]) if slot in self._best else "null"
 
 
 ACCUMULATORS = {Function.COUNT: Counts, Function.SUM: Sums, Function.MIN: Extremes, Function.MAX: Extremes}
@@ -256,7 +265,8 @@ class Accumulation:
     @property
     def size(self) -> int:
         """An upper bound for the size of `part`."""
-        widths = [self._accumulators[each].width + FRAME_BYTES for each in self._aggregation.measures]
+        accumulators = map(self._accumulators.__getitem__, self._aggregation.measures)
+        widths = [each.width + FRAME_BYTES + RIVALS_BYTES_MAX * bool(each.rivals) for each in accumulators]
         return self._key_bytes + len(self._slots) * (FRAME_BYTES + sum(widths))
 
     @property
@@ -315,7 +325,11 @@ class Accumulation:
         for key, slot in self._slots.items():
             counts = [each.counts[slot] for each in accumulators]
             values = [each.text(slot) for each in accumulators]
-            part.groups.add(key=key, count=self._counts[slot], counts=counts, values=values)
+            group = part.groups.add(key=key, count=self._counts[slot], counts=counts, values=values)
+            for place, accumulator in enumerate(accumulators):
+                for time in accumulator.rivals.get(slot, ()):
+                    if f'"{time}"' != values[place]:
+                        group.rivals.add(measure=place, time=time)
             yield VALUE_WORK + VALUE_WORK_FACTOR * sum(map(len, values))
         return part
 

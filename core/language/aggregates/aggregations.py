@@ -1,10 +1,11 @@
 """What an aggregate computes: its groups and its measures. Functions raise InvalidRequest."""
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 from functools import lru_cache
-from typing import Self
+from typing import Any, Self
 
 from google.protobuf.message import DecodeError
 
@@ -98,7 +99,11 @@ class Measure:
 
     @property
     def reads_times(self) -> bool:
-        return not self.as_text and self.field.conversion is None
+        return self.function in (Function.MIN, Function.MAX) and not self.as_text and self.field.conversion is None
+
+    @property
+    def extreme(self) -> Callable[..., Any]:
+        return min if self.function is Function.MIN else max
 
 
 @dataclass(frozen=True, slots=True)

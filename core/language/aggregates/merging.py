@@ -8,9 +8,11 @@ from ringhold.api.errors import Incomplete, InvalidRequest, Reason
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregateGroup, AggregatePart
 
 from ..indexes.conversions import Conversion
+from ..indexes.text_times import offset_of
 from ..slicing import Sliced
 from .aggregations import Aggregation, Function, Measure
-from .values import EXACT, Ranked, from_order, in_order_of, parse_result, parse_sum, unranked
+from .extreme_times import Rivals, times_in
+from .values import EXACT, TEXT, Ranked, parse_result, parse_sum, unranked
 
 GROUPS_MAX = 10_000
 """The default limit on the groups of a whole result."""
@@ -29,21 +31,24 @@ HELD_TEXT_FACTOR = 8
 class Totals:
     """The measures of one group. A value is None while its count is 0; else a sum is a number, the others Ranked."""
 
-    __slots__ = ("count", "counts", "measures", "values")
+    __slots__ = ("count", "counts", "measures", "rivals", "values")
 
     def __init__(self, measures: Sequence[Measure]) -> None:
         self.measures = measures
         self.count = 0
         self.counts = [0] * len(measures)
         self.values: list[Any] = [None] * len(measures)
+        self.rivals: dict[int, Rivals] = {}
 
-    def add(self, count: int, counts: Sequence[int], values: Sequence[Any]) -> None:
+    def add(self, count: int, counts: Sequence[int], values: Sequence[Any], times: Iterable[tuple[int, str]]) -> None:
         self.count += count
+        for place, time in times:
+            self.rivals.setdefault(place, Rivals(self.measures[place])).offer(time)
         for place, (measure, used, value) in enumerate(zip(self.measures, counts, values, strict=True)):
             self.counts[place] += used
             if value is not None:
                 known = self.values[place]
-                self.values[place] = value if known is None else _combined(measure.function, known, value)
+                self.values[place] = value if known is None else _combined(measure, known, value)
 
     def result(self, place: int) -> Any:
         """The result of the measure at `place`. As in MongoDB, no values give a sum of 0, and no minimum or maximum."""
@@ -52,7 +57,10 @@ class Totals:
         if measure.function is Function.COUNT:
             return self.counts[place]
         if measure.function is not Function.SUM:
-            return None if value is None else unranked(from_order(value))
+            is_time = (
+                place in self.rivals and value is not None and value[0] == TEXT and offset_of(value[1]) is not None
+            )
+            return self.rivals[place].winner() if is_time else value and unranked(value)
         number = 0 if value is None else value
         return Decimal(number) if measure.field.conversion is Conversion.NUMBER else number
 
@@ -61,11 +69,9 @@ class Totals:
         return AVERAGES.divide(self.result(place), self.counts[place]) if self.counts[place] else None
 
 
-def _combined(function: Function, known: Any, value: Any) -> Any:
-    if function is Function.MIN:
-        return min(known, value)
-    if function is Function.MAX:
-        return max(known, value)
+def _combined(measure: Measure, known: Any, value: Any) -> Any:
+    if measure.function is not Function.SUM:
+        return measure.extreme(known, value)
     return known + value if isinstance(known, int) and isinstance(value, int) else EXACT.add(known, value)
 
 
@@ -118,7 +124,7 @@ class Merged:
         self._sizes[texts] = list(map(max, sizes, map(len, group.values)))
         self.size += sum(self._sizes[texts]) - sum(sizes)
         values = [_parsed(*each) for each in zip(measures, group.values, strict=True)]
-        self._groups[texts][1].add(group.count, group.counts, values)
+        self._groups[texts][1].add(group.count, group.counts, values, times_in(group, measures))
 
     def grouped(self, places: Sequence[int]) -> Sliced[list[tuple[tuple[Ranked, ...], Totals]]]:
         """Regroups by the `group_by` fields at these positions, sorted by key. Without fields there is one group."""
@@ -128,7 +134,8 @@ class Merged:
             key = tuple([whole_key[place] for place in places])
             if key not in groups:
                 groups[key] = Totals(measures)
-            groups[key].add(totals.count, totals.counts, totals.values)
+            times = [(place, each) for place, rivals in totals.rivals.items() for each in rivals]
+            groups[key].add(totals.count, totals.counts, totals.values, times)
             yield VALUE_WORK + VALUE_WORK * len(measures)
         return [(key, groups[key]) for key in sorted(groups)]
 
@@ -138,4 +145,4 @@ def _parsed(measure: Measure, text: str) -> Any:
         return None
     if measure.function is Function.SUM:
         return parse_sum(text)
-    return in_order_of(measure, parse_result(text, measure.field))
+    return parse_result(text, measure.field)

@@ -11,11 +11,10 @@ from ringhold.api.errors import InvalidRequest
 
 from ..filters.documents import decoded
 from ..indexes.conversions import Conversion, convert_text, day_of
-from ..indexes.text_times import respelled
 from ..indexes.time_zones import TimeZone
 from ..slicing import finished
 from ..values.comparisons import day_in
-from .aggregations import Field, Measure, Period
+from .aggregations import Field, Period
 
 VALUE_BYTES_MAX = 1_024
 """The maximum JSON size of one field of a group's key, of a minimum, and of a maximum."""
@@ -158,17 +157,6 @@ def packed(value: Ranked) -> Ranked:
     """A compact form, which compares with other packed values as the values do."""
     rank = value[0]
     return (rank, Packed(_order_of(value), key_text(value))) if rank in (ARRAY, OBJECT) else value
-
-
-def in_order_of(measure: Measure, value: Ranked) -> Ranked:
-    """A packed value in the form in which a minimum or a maximum compares it. `from_order` is the inverse."""
-    rank, content = value
-    return (rank, (respelled(content), content)) if rank == TEXT and measure.reads_times else value
-
-
-def from_order(value: Ranked) -> Ranked:
-    rank, content = value
-    return (rank, content[1]) if type(content) is tuple else value
 
 
 def _order_of(value: Ranked) -> bytes:

@@ -35,6 +35,20 @@ def may_have_time(text: bytes) -> bool:
     return _HINT.search(text) is not None
 
 
+def offset_of(text: str) -> str | None:
+    """The offset of a time as it is written, which may be empty. None for any other string."""
+    return None if (found := _PARTS.fullmatch(text)) is None else found[5]
+
+
+def have_no_certain_order(*times: str) -> bool:
+    """Whether two times, of which only one has an offset, are so close that their order depends on a zone."""
+    try:
+        first, second = (datetime.fromisoformat(respelled(each)[:26]) for each in times)
+        return abs(first - second) < OFFSET_MAX
+    except ValueError, TypeError:  # one is no time of the years 1 to 9999
+        return False
+
+
 def respelled(text: str) -> str:
     """A time in one spelling, whose order as text is that in time. Any other string is returned as it is.
 

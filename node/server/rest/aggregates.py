@@ -72,7 +72,9 @@ async def aggregate(call: RestCall, _given: Parameters) -> AggregateJson:
     criteria = criteria_of_body(body)
     named = NamedAggregation.parse(body.measures, body.group_by, skip_invalid=body.skip_invalid)
     report = Report(named, GROUPS_MAX)
-    await merge_pages(call, AggregateRequest(criteria=criteria, aggregation=named.aggregation.message()), report)
+    await merge_pages(
+        call, AggregateRequest(criteria=criteria, aggregation=named.aggregation.message(), merges_rivals=True), report
+    )
 
     async def groups_by(*fields: str) -> list[AggregateGroupJson]:
         def convert(group: AggregateGroup) -> AggregateGroupJson:

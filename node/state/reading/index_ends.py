@@ -6,6 +6,7 @@ of the value. Of equal values it keeps the one that reading all records would me
 """
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Sequence
 from operator import itemgetter
 from typing import NamedTuple, TypeAlias
@@ -13,7 +14,7 @@ from typing import NamedTuple, TypeAlias
 from msgspec.structs import replace
 
 from ringhold.core.language.indexes.index_values import INVERTED_BYTES, TYPED_START, ascending_value, split_fields
-from ringhold.core.language.indexes.text_times import are_spelled_alike, may_have_time, respelled
+from ringhold.core.language.indexes.text_times import are_spelled_alike, may_have_time, offset_of, respelled
 from ringhold.core.language.keys import prefix_end
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.hash_tags import has_hash_tag
@@ -34,9 +35,11 @@ DECODED_ENTRY_WORK = 1_024
 
 NULL_TYPE, TEXT_TYPE = -1, 0
 """The types without a tag (index_values.py)."""
+TIME_TYPES = {False: -2, True: -3}
+"""By whether it has an offset, the further type of a string that is a time. Its ends are rivals (extreme_times.py)."""
 
 Order: TypeAlias = tuple[str, bytes]
-"""Orders values of one type as an aggregate does: a string as `respelled`, if that applies, and the encoded value."""
+"""Orders values of one type as an aggregate does: a time as `respelled`, and the encoded value."""
 
 
 class End(NamedTuple):
@@ -118,20 +121,23 @@ class IndexEnds:
             if kind != NULL_TYPE:
                 self._values += end - start
                 of_type = keys[start:end]
-                for order, position in (yield from self._outermost(group, of_type, kind)):
-                    self._offer(kind, order, of_type, position, group)
+                for each, found in (yield from self._outermost(group, of_type, kind)).items():
+                    for order, position in min(found), max(found):
+                        self._offer(each, order, of_type, position, group)
             start = end
         return keys, keys, 0
 
-    def _outermost(self, group: int, keys: Sequence[bytes], kind: int) -> Sliced[list[tuple[Order, int]]]:
-        """The smallest and the largest value among entries of one type, each with a position that has it."""
+    def _outermost(self, group: int, keys: Sequence[bytes], kind: int) -> Sliced[dict[int, list[tuple[Order, int]]]]:
+        """By type, values and their positions among entries of one type. They include the smallest and the largest."""
         reads_times = kind == TEXT_TYPE and self._index.reads_times
-        found = []
+        found = defaultdict(list)
         for position in range(len(keys)) if reads_times and self._mixes_times(keys) else (0, len(keys) - 1):
             value = self._value_in(group, keys[position]) or b""
-            found.append(((respelled(value.decode(errors="surrogatepass")) if reads_times else "", value), position))
+            found[kind].append((("", value), position))
+            if reads_times and (offset := offset_of(text := value.decode(errors="surrogatepass"))) is not None:
+                found[TIME_TYPES[bool(offset)]].append(((respelled(text), value), position))
             yield DECODED_ENTRY_WORK
-        return [min(found), max(found)]
+        return found
 
     def _mixes_times(self, keys: Sequence[bytes]) -> bool:
         """Whether entries may have times in several spellings, which the index orders as text."""

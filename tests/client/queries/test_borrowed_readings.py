@@ -41,8 +41,8 @@ async def keys_of(results):
 
 
 @asynccontextmanager
-async def one_node():
-    cluster = ModelCluster(World(0, 1, has_slow_disks=False, limits={}, constants={}, client={}))
+async def one_node(**limits):
+    cluster = ModelCluster(World(0, 1, has_slow_disks=False, limits=limits, constants={}, client={}))
     with cluster.installed():
         await cluster.start()
         async with cluster.client() as client:

@@ -138,7 +138,9 @@ SET_ELSEWHERE = {
         **dict.fromkeys(["prefix", "hash_tag"], "a scope has it"),
         **dict.fromkeys(["assumed_indexes", "as_written"], "a collection sets it"),
     },
-    AggregateRequest: dict.fromkeys(["criteria", "aggregation", "page_token"], "`client.aggregate` sets it"),
+    AggregateRequest: dict.fromkeys(
+        ["criteria", "aggregation", "page_token", "merges_rivals"], "`client.aggregate` sets it"
+    ),
 }
 """The fields that no selection or option has, with the reason."""
 

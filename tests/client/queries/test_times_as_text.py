@@ -1,17 +1,22 @@
 """Without an index, the first of some times that are stored as text is the right one, or the query fails."""
 
+import json
 import random
+import re
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone
 
+import grpc
 import pytest
+from client.queries.test_borrowed_readings import OLD_CLIENT, one_node, send
 from client.queries.test_planned_queries import keys_of, store
 from model.cluster import client_of
 from support.shortcuts import forced_ways
 from support.virtual_time import virtual_time
 
-from ringhold import InvalidRequest
+from ringhold import Conflict, InvalidRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest
 
 pytestmark = pytest.mark.long
 
@@ -123,6 +128,92 @@ async def test_the_first_text_is_refused_unless_it_is_certain_to_be_first(texts,
                 await keys_of(query)
         else:
             assert await keys_of(query) == first
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [[], ["at"], ["at:datetime:zone=Europe/Berlin"], ["x:default=0", "at:datetime:zone=Europe/Berlin"]],
+    ids=str,
+)
+@virtual_time
+async def test_no_extreme_or_sort_takes_a_time_without_an_offset_for_utc(fields):
+    """In Berlin, "early" is 11:00 in UTC. The other times hide it from the ends of an index, and from the merge."""
+    times = {"early": "01T12:00:00", "late": "01T11:30:00Z", "a": "01T08:00:00Z", "b": "01T09:00:00"}
+    has_zone = any("zone" in each for each in fields)
+    async with client_of(3) as client:
+        await store(client, {f"r/{key}": {"at": f"2026-01-{each}"} for key, each in times.items()})
+        if fields:
+            await client.create_index("at", prefix="r/", fields=fields)
+        everything = client.query(prefix="r/", allow_scan=True)
+        for function in ("$min", "$max"):
+            with pytest.raises(Conflict, match="depends on a zone") as raised:
+                await everything.aggregate({"it": {function: "at"}}, skip_invalid=True)
+        advised = re.search(r"measure (\S+),", raised.value.message)[1] + ("" if has_zone else ":zone=+01:00")
+        assert (await everything.aggregate({"it": {"$max": advised}}))["it"] == datetime(2026, 1, 1, 11, 30, tzinfo=UTC)
+        assert (await client.query(prefix="r/", order_by=f"-{advised}").first()).key == b"r/late"
+        if has_zone:
+            assert (await client.query(prefix="r/", order_by="-at").first()).key == b"r/late"
+        elif not fields:  # a string in an index sorts as text
+            with pytest.raises(InvalidRequest, match="sort by at:datetime"):
+                await client.query(prefix="r/", order_by="-at").first()
+        await store(client, {"r/first": {"at": "2025-12-31T18:00:00"}, "r/last": {"at": "2026-01-02T02:00:00Z"}})
+        found = await everything.aggregate(EXTREMES)
+        assert found.total.values == {"first": "2025-12-31T18:00:00", "last": "2026-01-02T02:00:00Z"}
+
+
+async def maxima_as_text(cluster, prefix, metadata=(), *, as_text=False):
+    """Merges the parts as a program does that knows nothing of times."""
+    measure = {"function": "FUNCTION_MAX", "field": "at", "as_text": as_text}
+    request = AggregateRequest(
+        criteria={"prefix": prefix, "allow_scan": True}, aggregation={"group_by": ["g"], "measures": [measure]}
+    )
+    found = {}
+    while True:
+        page = await send(cluster, request, metadata)
+        for group in (each for part in page.parts for each in part.groups):
+            key = int(group.key[0])
+            found[key] = max(found.get(key, ""), json.loads(group.values[0]))
+        if not page.next_page_token:
+            return found
+        request.page_token = page.next_page_token
+
+
+@pytest.mark.parametrize("page", [2, 1_000])
+@virtual_time
+async def test_a_caller_that_merges_times_as_text_fails_exactly_if_that_is_wrong(page):
+    """A client of 0.12.0 also merges the groups into a total."""
+    dice, outcomes = random.Random(page), Counter()
+    async with one_node(page_counted_max=page) as (cluster, client):
+        for number in range(20):
+            prefix, offsets = b"%d/" % number, dice.choice([[0], [2], [0, 1], [-11, 0, 9]])
+            step = timedelta(seconds=dice.choice([0.5, 900]))
+            texts = [spelled(dice, NOON + n * step, offsets) for n in dice.sample(range(12), 8)]
+            await store(client, {f"{number}/{n}": {"g": n % 2, "at": each} for n, each in enumerate(texts)})
+            as_text = {g: max(texts[g::2]) for g in (0, 1)}
+            is_right = as_text == {g: max(texts[g::2], key=datetime.fromisoformat) for g in (0, 1)}
+            has_total = max(texts) == max(texts, key=datetime.fromisoformat)
+            assert await maxima_as_text(cluster, prefix, as_text=True) == as_text
+            for metadata, passes in (((), is_right), (OLD_CLIENT, is_right and has_total)):
+                outcomes[passes] += 1
+                if passes:
+                    assert await maxima_as_text(cluster, prefix, metadata) == as_text
+                else:
+                    with pytest.raises(grpc.RpcError, match="wrong order as text"):
+                        await maxima_as_text(cluster, prefix, metadata)
+    assert min(outcomes.values()) > 5
+
+
+@virtual_time
+async def test_more_groups_than_fit_into_a_token_are_merged_as_text_only_in_one_spelling():
+    records = {f"r/{n}": {"g": n, "at": (NOON + timedelta(seconds=n / 2)).isoformat()} for n in range(100)}
+    async with one_node(page_counted_max=10) as (cluster, client):
+        await store(client, records)
+        assert await maxima_as_text(cluster, b"r/") == {each["g"]: each["at"] for each in records.values()}
+        await store(client, {"r/x": {"g": 0, "at": "2026-03-01T13:00:00+09:00"}})
+        with pytest.raises(grpc.RpcError, match="spelled differently"):
+            await maxima_as_text(cluster, b"r/")
+        found = await client.query(prefix="r/", allow_scan=True).aggregate(EXTREMES, group_by="g")
+        assert found.groups[0]["last"] == records["r/0"]["at"]
 
 
 @dataclass

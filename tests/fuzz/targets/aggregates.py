@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from google.protobuf.message import DecodeError
 
-from ringhold.api.errors import Incomplete, InvalidRequest
+from ringhold.api.errors import Conflict, Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart, Aggregation
 from ringhold.core.language.aggregates.accumulation import Accumulation
@@ -13,9 +13,10 @@ from ringhold.core.language.aggregates.notation import NamedAggregation
 from ringhold.core.language.aggregates.results import Report
 from ringhold.core.language.slicing import finished
 from ringhold.core.wire import page_token
-from ringhold.node.requests.query.execution.subtotals import Progress
+from ringhold.node.requests.query.execution.aggregates import AggregateProgress
 
-FIXED = NamedAggregation.parse({"a": {"$avg": "n:number"}, "b": {"$max": "t:datetime"}}, "g", skip_invalid=True)
+MEASURES = {"a": {"$avg": "n:number"}, "b": {"$max": "t:datetime"}, "c": {"$min": "t"}}
+FIXED = NamedAggregation.parse(MEASURES, "g", skip_invalid=True)
 
 
 def check(data: bytes) -> None:
@@ -24,8 +25,11 @@ def check(data: bytes) -> None:
         decode_aggregation(data)
     with suppress(InvalidRequest):
         decode_aggregation(Aggregation(refuse_if=data.decode(errors="replace")).SerializeToString())
-    with suppress(InvalidRequest):
-        Progress.decode(page_token.encode(data, bytes(8)), bytes(8), Limits()).left_of(range(1, 33))
+    with suppress(InvalidRequest, Conflict):
+        progress = AggregateProgress.decode(page_token.encode(data, bytes(8)), bytes(8), Limits())
+        progress.left_of(range(1, 33))
+        if progress.seen.fits(FIXED.aggregation):
+            finished(finished(progress.seen.for_token(FIXED.aggregation)).check(FIXED.aggregation, with_totals=True))
     with suppress(DecodeError, Incomplete):
         report_of(FIXED, [AggregatePart.FromString(data)])
     field, *values = data.split(b"\n")
@@ -50,7 +54,10 @@ def part_of(named, values):
 def report_of(named, parts):
     report = Report(named, 2**32)
     finished(report.merged.add(parts))
-    result = finished(report.aggregate())
+    try:
+        result = finished(report.aggregate())
+    except Conflict:  # times with and without an offset
+        return None
     for group in result.groups:
         report.group_json(group, *report.group_by)
     return result

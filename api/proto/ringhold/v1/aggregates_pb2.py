@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n/ringhold/api/proto/ringhold/v1/aggregates.proto\x12\x0bringhold.v1\"p\n\x0b\x41ggregation\x12\x10\n\x08group_by\x18\x01 \x03(\t\x12&\n\x08measures\x18\x02 \x03(\x0b\x32\x14.ringhold.v1.Measure\x12\x14\n\x0cskip_invalid\x18\x03 \x01(\x08\x12\x11\n\trefuse_if\x18\x04 \x01(\t\"\xca\x01\n\x07Measure\x12/\n\x08\x66unction\x18\x01 \x01(\x0e\x32\x1d.ringhold.v1.Measure.Function\x12\r\n\x05\x66ield\x18\x02 \x01(\t\x12\x0f\n\x07\x61s_text\x18\x03 \x01(\x08\"n\n\x08\x46unction\x12\x18\n\x14\x46UNCTION_UNSPECIFIED\x10\x00\x12\x12\n\x0e\x46UNCTION_COUNT\x10\x01\x12\x10\n\x0c\x46UNCTION_SUM\x10\x02\x12\x10\n\x0c\x46UNCTION_MIN\x10\x03\x12\x10\n\x0c\x46UNCTION_MAX\x10\x04\"M\n\rAggregatePart\x12+\n\x06groups\x18\x01 \x03(\x0b\x32\x1b.ringhold.v1.AggregateGroup\x12\x0f\n\x07skipped\x18\x02 \x01(\x04\"L\n\x0e\x41ggregateGroup\x12\x0b\n\x03key\x18\x01 \x03(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\x12\x0e\n\x06\x63ounts\x18\x03 \x03(\x04\x12\x0e\n\x06values\x18\x04 \x03(\tB8\n\x0bringhold.v1B\x0f\x41ggregatesProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n/ringhold/api/proto/ringhold/v1/aggregates.proto\x12\x0bringhold.v1\"p\n\x0b\x41ggregation\x12\x10\n\x08group_by\x18\x01 \x03(\t\x12&\n\x08measures\x18\x02 \x03(\x0b\x32\x14.ringhold.v1.Measure\x12\x14\n\x0cskip_invalid\x18\x03 \x01(\x08\x12\x11\n\trefuse_if\x18\x04 \x01(\t\"\xca\x01\n\x07Measure\x12/\n\x08\x66unction\x18\x01 \x01(\x0e\x32\x1d.ringhold.v1.Measure.Function\x12\r\n\x05\x66ield\x18\x02 \x01(\t\x12\x0f\n\x07\x61s_text\x18\x03 \x01(\x08\"n\n\x08\x46unction\x12\x18\n\x14\x46UNCTION_UNSPECIFIED\x10\x00\x12\x12\n\x0e\x46UNCTION_COUNT\x10\x01\x12\x10\n\x0c\x46UNCTION_SUM\x10\x02\x12\x10\n\x0c\x46UNCTION_MIN\x10\x03\x12\x10\n\x0c\x46UNCTION_MAX\x10\x04\"M\n\rAggregatePart\x12+\n\x06groups\x18\x01 \x03(\x0b\x32\x1b.ringhold.v1.AggregateGroup\x12\x0f\n\x07skipped\x18\x02 \x01(\x04\"\xa7\x01\n\x0e\x41ggregateGroup\x12\x0b\n\x03key\x18\x01 \x03(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\x12\x0e\n\x06\x63ounts\x18\x03 \x03(\x04\x12\x0e\n\x06values\x18\x04 \x03(\t\x12\x31\n\x06rivals\x18\x05 \x03(\x0b\x32!.ringhold.v1.AggregateGroup.Rival\x1a&\n\x05Rival\x12\x0f\n\x07measure\x18\x01 \x01(\r\x12\x0c\n\x04time\x18\x02 \x01(\tB8\n\x0bringhold.v1B\x0f\x41ggregatesProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,6 +40,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MEASURE_FUNCTION']._serialized_end=381
   _globals['_AGGREGATEPART']._serialized_start=383
   _globals['_AGGREGATEPART']._serialized_end=460
-  _globals['_AGGREGATEGROUP']._serialized_start=462
-  _globals['_AGGREGATEGROUP']._serialized_end=538
+  _globals['_AGGREGATEGROUP']._serialized_start=463
+  _globals['_AGGREGATEGROUP']._serialized_end=630
+  _globals['_AGGREGATEGROUP_RIVAL']._serialized_start=592
+  _globals['_AGGREGATEGROUP_RIVAL']._serialized_end=630
 # @@protoc_insertion_point(module_scope)

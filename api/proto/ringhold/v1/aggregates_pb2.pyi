@@ -50,13 +50,22 @@ class AggregatePart(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[AggregateGroup, _Mapping]]] = ..., skipped: _Optional[int] = ...) -> None: ...
 
 class AggregateGroup(_message.Message):
-    __slots__ = ("key", "count", "counts", "values")
+    __slots__ = ("key", "count", "counts", "values", "rivals")
+    class Rival(_message.Message):
+        __slots__ = ("measure", "time")
+        MEASURE_FIELD_NUMBER: _ClassVar[int]
+        TIME_FIELD_NUMBER: _ClassVar[int]
+        measure: int
+        time: str
+        def __init__(self, measure: _Optional[int] = ..., time: _Optional[str] = ...) -> None: ...
     KEY_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     VALUES_FIELD_NUMBER: _ClassVar[int]
+    RIVALS_FIELD_NUMBER: _ClassVar[int]
     key: _containers.RepeatedScalarFieldContainer[str]
     count: int
     counts: _containers.RepeatedScalarFieldContainer[int]
     values: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, key: _Optional[_Iterable[str]] = ..., count: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ..., values: _Optional[_Iterable[str]] = ...) -> None: ...
+    rivals: _containers.RepeatedCompositeFieldContainer[AggregateGroup.Rival]
+    def __init__(self, key: _Optional[_Iterable[str]] = ..., count: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ..., values: _Optional[_Iterable[str]] = ..., rivals: _Optional[_Iterable[_Union[AggregateGroup.Rival, _Mapping]]] = ...) -> None: ...

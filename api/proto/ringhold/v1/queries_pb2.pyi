@@ -127,14 +127,16 @@ class QueryResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., inexact: bool = ..., skipped: _Optional[int] = ..., read_token: _Optional[bytes] = ..., last_ticket: _Optional[int] = ..., examined_keys: _Optional[_Iterable[bytes]] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[_kv_pb2.WalkedKeys, _Mapping]] = ..., share: _Optional[_Union[_kv_pb2.PageShare, _Mapping]] = ..., offers_shares: bool = ..., claims: _Optional[_Union[_kv_pb2.IndexClaims, _Mapping]] = ..., join_offer: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AggregateRequest(_message.Message):
-    __slots__ = ("criteria", "aggregation", "page_token")
+    __slots__ = ("criteria", "aggregation", "page_token", "merges_rivals")
     CRITERIA_FIELD_NUMBER: _ClassVar[int]
     AGGREGATION_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    MERGES_RIVALS_FIELD_NUMBER: _ClassVar[int]
     criteria: Criteria
     aggregation: _aggregates_pb2.Aggregation
     page_token: bytes
-    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., aggregation: _Optional[_Union[_aggregates_pb2.Aggregation, _Mapping]] = ..., page_token: _Optional[bytes] = ...) -> None: ...
+    merges_rivals: bool
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., aggregation: _Optional[_Union[_aggregates_pb2.Aggregation, _Mapping]] = ..., page_token: _Optional[bytes] = ..., merges_rivals: bool = ...) -> None: ...
 
 class AggregateResponse(_message.Message):
     __slots__ = ("parts", "next_page_token", "examined")

@@ -6,13 +6,18 @@ other queries wait.
 
 from functools import partial
 
+import msgspec
+
 from ringhold.api.errors import Reason
 from ringhold.api.limits import KIB, Limits, too_large
 from ringhold.api.proto.ringhold.v1 import queries_pb2
-from ringhold.core.language.aggregates.aggregations import check_sizes, decode_aggregation
+from ringhold.core.language.aggregates.aggregations import Aggregation, check_sizes, decode_aggregation
+from ringhold.core.language.aggregates.extreme_times import SeenTimes
 from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire import page_token
 from ringhold.core.wire.positions import token_of
+from ringhold.node.base.runtime.slices import with_pauses
 from ringhold.node.state.statemachine.levels import check_filter_enabled, not_enabled
 from ringhold.node.state.statemachine.query_spec import AggregateSpec
 from ringhold.ring.access import Permissions, Right
@@ -25,7 +30,7 @@ from ..planning.criteria_planning import QueryPlan, check_criteria
 from ..planning.planner import Planner
 from ..planning.plans import Reading
 from .pipeline import Pipeline
-from .subtotals import Progress, next_subtotals
+from .subtotals import Progress, Subtotals, next_subtotals
 
 AGGREGATION_BYTES_MAX = 32 * KIB
 """More than an aggregation with the most fields needs. It bounds what the cache of aggregations keeps."""
@@ -34,6 +39,25 @@ AGGREGATION_BYTES_MAX = 32 * KIB
 def check_aggregation_lists(request: queries_pb2.AggregateRequest, _limits: Limits) -> None:
     """Refuses a list that is too long, without looping over it."""
     check_sizes(len(request.aggregation.group_by), len(request.aggregation.measures))
+
+
+class AggregateProgress(Progress):
+    """A token that may also have the times of its earlier pages. A gateway of 0.12.0 ignores them."""
+
+    seen: SeenTimes = msgspec.field(default_factory=SeenTimes)
+
+
+def _checked_as_text(
+    request: queries_pb2.AggregateRequest, aggregation: Aggregation, earlier: SeenTimes, found: Subtotals
+) -> Sliced[AggregateProgress | None]:
+    """The progress after a page, for a caller that compares times as text. Raises RECORD_NOT_AGGREGATABLE."""
+    seen = SeenTimes([*earlier.times], earlier.are_samples)
+    yield from seen.add(found.parts, aggregation)
+    if found.progress is not None:
+        return AggregateProgress(found.progress.done, found.progress.after, (yield from seen.for_token(aggregation)))
+    # The gateway has set `as_written` for a Python client up to 0.12.0, which also merges the groups into totals.
+    yield from seen.check(aggregation, with_totals=request.criteria.as_written)
+    return None
 
 
 class Aggregates:
@@ -65,18 +89,21 @@ class Aggregates:
         wanted = parse_filter(criteria.filter or "{}")
         identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)
-        progress = Progress()
+        progress = AggregateProgress()
         if request.page_token:
-            progress = Progress.decode(request.page_token, checksum, limits)
+            progress = AggregateProgress.decode(request.page_token, checksum, limits)
+        if not progress.seen.fits(aggregation):
+            raise page_token.damaged_token()
         aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
-        answer = partial(self._answer, aggregate, user, progress, checksum, Reading(weight=weight), deadline)
+        answer = partial(self._answer, request, aggregate, user, progress, checksum, Reading(weight=weight), deadline)
         return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
 
     async def _answer(
         self,
+        request: queries_pb2.AggregateRequest,
         aggregate: AggregateSpec,
         user: Permissions | None,
-        progress: Progress,
+        progress: AggregateProgress,
         checksum: bytes,
         reading: Reading,
         deadline: float,
@@ -85,9 +112,12 @@ class Aggregates:
         aggregate = aggregate._replace(indexes=self._measuring_indexes(aggregate, user, planned))
         found = await next_subtotals(self._scatter_gather, planned.plan, aggregate, progress, reading, deadline)
         self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
+        reached = found.progress
+        if not request.merges_rivals and any(each.reads_times for each in aggregate.aggregation.measures):
+            reached = await with_pauses(_checked_as_text(request, aggregate.aggregation, progress.seen, found))
         return queries_pb2.AggregateResponse(
             parts=found.parts,
-            next_page_token=token_of(found.progress, checksum),
+            next_page_token=token_of(reached, checksum),
             examined=0 if planned.hides_keys else found.gathered.examined,
         )
 

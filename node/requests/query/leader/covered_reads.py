@@ -106,7 +106,7 @@ def _measured_index(
         fields=len(definition.fields),
         place=place,
         is_descending=place in definition.descending,
-        reads_times=aggregate.aggregation.measures[0].reads_times,
+        reads_times=any(each.reads_times for each in aggregate.aggregation.measures),
         omits_nulls=takes_all,
         has_other_keys=aggregate.prefix != definition.prefix or bool(aggregate.hash_tag),
     )
