@@ -12,6 +12,7 @@ from ringhold import RingholdError
 
 from .aggregate_calls import Aggregate, draw_by_the_clock
 from .backup_calls import ChangeMode, Purge, TakePoint
+from .borrowing_calls import draw_borrowing
 from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
 from .cluster import ModelCluster
@@ -26,6 +27,7 @@ from .worlds import KEYS, SHORT_TTLS_S, Dice, Palette, World, draw_world
 STEPS = 50
 FOLLOWED_CHANCE = 0.35
 TALLIED_CHANCE = 0.3
+BORROWING_CHANCE = 0.3
 TIMED_CHANCE = 0.3
 PURGED_SEEDS = 14
 """One in this many seeds ends with a purge, which waits minutes for outcomes."""
@@ -95,11 +97,17 @@ def draw_steps(world: World) -> list[Step]:
         steps = list(with_points_and_freezes(steps, replace(palette, dice=own_dice), call_s))
     insert_with_rivals(steps, SetMany, replace(palette, dice=Dice(f"set_many {world.seed}")), call_s)
     insert_with_rivals(steps, PatchInFunction, replace(palette, dice=Dice(f"txn.patch {world.seed}")), call_s)
-    steps += [(Start(call),) for call in draw_with_rivals(world)]
-    if (clock_dice := Dice(f"clocks {world.seed}")).chance(TIMED_CHANCE):
-        steps += [(Start(call),) for call in draw_by_the_clock(replace(palette, dice=clock_dice))]
+    steps += [(Start(call),) for call in last_calls(world, palette)]
     purges = [(Start(Purge()),)] if world.seed % PURGED_SEEDS == PURGED_SEEDS - 1 else []
     return [*steps, (Start(ReadWatches()),), *purges]
+
+
+def last_calls(world: World, palette: Palette) -> Iterator[Call]:
+    """Sequences that random calls seldom bring together."""
+    yield from draw_with_rivals(world)
+    for name, chance, draw in ("clocks", TIMED_CHANCE, draw_by_the_clock), ("lent", BORROWING_CHANCE, draw_borrowing):
+        if (dice := Dice(f"{name} {world.seed}")).chance(chance):
+            yield from draw(replace(palette, dice=dice))
 
 
 def insert_with_rivals(steps: list[Step], kind: type[Call], palette: Palette, call_s: float) -> None:

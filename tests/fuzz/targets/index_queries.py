@@ -14,7 +14,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request, Rivals
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.indexes.index_definitions import SIGNED_RULES, IndexDefinition
 from ringhold.core.language.indexes.index_values import encode_index_value
@@ -168,6 +168,10 @@ async def ask_as_node(choices: Choices, cluster: SmallCluster) -> None:
         for _ in range(choices.byte() % 3):
             ranges.add(start=any_value(choices), end=any_value(choices), alternatives=[b"j"] * (choices.byte() % 3))
     query.fields.extend(choices.pick(PATHS) for _ in range(choices.byte() % 3))
+    if choices.byte() % 2:
+        query.filter = '{"a":1.5,"b.g":"text"}'
+        query.rivals.MergeFrom(Rivals(indexes=[1, choices.number(64)], groups=1))
+        query.rivals.MergeFrom(choices.message(Rivals))
     answer = asyncio.get_running_loop().create_future()
     cluster.nodes["a"].service.serve(Request(query=query, timeout_ms=100), answer.set_result)
     await asyncio.wait_for(answer, 5)

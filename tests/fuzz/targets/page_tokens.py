@@ -1,17 +1,27 @@
 """The page tokens of index queries, scans and counts."""
 
+import json
 from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
 
+import msgspec
 from fuzz.choices import Choices
 from xxhash import xxh3_64_digest, xxh32_digest
 
+from ringhold import ModelMismatch
+from ringhold.api.client._collections.queries.continued_filters import ContinuedFilter
+from ringhold.api.client._collections.queries.selections import IndexUse, PlannedSelection
+from ringhold.api.client._collections.schema.keys import KeyType
+from ringhold.api.client._collections.schema.shards import CollectionKeys
 from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
 from ringhold.core.language.documents.json_forms import token_text
 from ringhold.core.language.filters.arrangements import Conditions, conditions_in
+from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.wire import page_token
-from ringhold.core.wire.token_envelopes import MARK, envelope_in
+from ringhold.core.wire.token_envelopes import MARK, Envelope, envelope_in
 from ringhold.node.requests.query.execution.counts import decode_count_position
 from ringhold.node.requests.query.leader.indexed_sorts import SortPositions
 from ringhold.node.state.statemachine.query_spec import SortIndex, Sorting
@@ -40,6 +50,29 @@ def check_envelope(data: bytes) -> None:
     assert {Conditions(conditions.arranged(each)).key for each in arrangements} == {conditions.key}
 
 
+@dataclass
+class Order:
+    a: int
+    b: datetime | None = None
+
+
+def check_translation(choices: Choices) -> None:
+    """Whatever an envelope says about the indexes of a collection's first page, the filter keeps its meaning."""
+    given = {"$and": [{"a": {"$in": [1, 2]}}, {"b": {"$ne": None}}]}
+    use = [[[["a", "b"], ['{"a":1}']], [["b"], []]], [1], False, False, "b", ["a"], ["a"]]
+    try:
+        translation = msgspec.msgpack.encode([choices.octets(), json.loads(choices.json_text({"use": use}))["use"]])
+    except ValueError, OverflowError, RecursionError, LookupError, TypeError:  # no JSON, or none that msgpack has
+        translation = choices.rest()
+    token = pages.encode_token(b"1234", Envelope(b"t", translation=translation).encode(), None)
+    with suppress(InvalidRequest, ModelMismatch):
+        continued = ContinuedFilter(model=Order, given=given, token=token)
+        keys = CollectionKeys(model=Order, prefix=b"o/", key_type=KeyType(bytes))
+        selection = PlannedSelection(keys=keys, given=continued.given)
+        sent = parse_filter(selection.translated_for(continued.first_use or IndexUse()).criteria()["filter"])
+        assert [sent.matches(b'{"a":%d,"b":"2026-01-31T12:00:00Z"}' % a) for a in (1, 2, 3)] == [True, True, False]
+
+
 def check_position_of_sort(position: bytes) -> None:
     """Any position translates to a range of an index, in any direction."""
     sorting = Sorting((IndexField.parse("a"), IndexField.parse("b")), frozenset({1}), descending=True, examined_max=1)
@@ -53,6 +86,7 @@ def check(data: bytes) -> None:
     """A token is refused with InvalidRequest, or the next page stays within the bounds of the query."""
     check_token_of_client(data)
     check_envelope(data)
+    check_translation(Choices(data))
     check_position_of_sort(data)
     choices = Choices(data)
     if choices.byte() % 4 == 3:

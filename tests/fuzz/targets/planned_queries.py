@@ -18,6 +18,7 @@ from ringhold.core.wire.positions import QueryCursor, position_in
 from ringhold.node.requests.query.execution.counts import Begun
 from ringhold.node.requests.query.execution.key_walk import SweepPosition, WalkPosition
 from ringhold.node.requests.query.execution.mirrored_pairs import mirrored_edge, stored_edge
+from ringhold.node.requests.query.leader.rivals import Ranges, Rival, RivalIndex, RivalSearch
 from ringhold.node.requests.query.planning.field_bounds import Scope
 from ringhold.node.requests.query.planning.index_advice import Unserved, advice_on, needs_index
 from ringhold.node.requests.query.planning.index_choice import access_to, parse_order
@@ -46,6 +47,18 @@ def check_position(position: bytes) -> None:
         assert (rest >= order.rest_at(position)) == (order.pair_of(rest) >= position)
 
 
+def check_rivals(rivals: list[Rival]) -> None:
+    """A leader reads the ranges of a rival in their order, and those of an `$or` only if each branch has some."""
+    for rival in rivals:
+        if isinstance(rival, Ranges):
+            edges = list(chain.from_iterable(rival.ranges))
+            assert edges == sorted(edges)
+            continue
+        assert all(rival)
+        for branch in rival:
+            check_rivals(branch)
+
+
 def check(data: bytes) -> None:
     """What is valid has ascending ranges, or an error that says what to create."""
     for kind in (QueryCursor, WalkPosition, SweepPosition, Begun):
@@ -65,6 +78,8 @@ def check(data: bytes) -> None:
     except InvalidRequest:
         return
     root = Scope().within(parsed.root)
+    indexes = [RivalIndex(1, definition, single) for single in ((), range(len(definition.fields)))]
+    check_rivals(finished(RivalSearch(indexes).of_filter(parsed.root, None)))
     unserved = Unserved(parsed, order, data, [definition])
     assert finished(needs_index(unserved)).reason == "INDEX_NEEDED"
     if order.fields:

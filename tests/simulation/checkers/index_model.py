@@ -1,7 +1,7 @@
 """What declared indexes and patches mean, as the manual says it, with plain `json` and none of the product's code."""
 
 import json
-from datetime import date
+from datetime import date, datetime
 from functools import lru_cache, partial
 from itertools import product
 from math import isnan
@@ -49,12 +49,16 @@ def rows_of(document: dict[str, Any], fields: tuple[str, ...]) -> list[Fields] |
     """The entries of a document, with repetitions. None if it can't be indexed."""
     paths = [field.removeprefix("-").split(":")[0].split(".") for field in fields]
     for field, path in zip(fields, paths, strict=True):
-        document = completed(document, path, dict(each.split("=") for each in field.split(":") if "=" in each))
+        document = completed(document, path, options_of(field))
     try:
         rows = [tuple(map(partial(value_at, flat), paths, fields)) for flat in unwound(document, paths)]
     except ValueError, TypeError:
         return None
     return [row for row in rows if row[0] is not None]
+
+
+def options_of(field: str) -> dict[str, str]:
+    return dict(each.split("=") for each in field.split(":") if each.startswith(("was=", "default=")))
 
 
 def object_in(value: bytes | None) -> dict[str, Any] | None:
@@ -100,6 +104,11 @@ def value_at(found: Any, path: list[str], field: str) -> Any:
         return None
     if "caseless" in field.split(":") and isinstance(found, str):
         return folded(found)
+    if "number" in field.split(":") and isinstance(found, str):
+        return float(found)
+    if "datetime" in field.split(":"):  # its zone is an offset
+        time = datetime.fromisoformat(found)
+        return (time if time.tzinfo else datetime.fromisoformat(found + field.partition("zone=")[2])).timestamp()
     return date.fromisoformat(found) if "date" in field.split(":") else found
 
 
