@@ -1,6 +1,6 @@
 """Writes dates, times and durations in ISO 8601, also those that Python's types can't hold."""
 
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta, tzinfo
 
 NS_PER_S = 10**9
 S_PER_DAY = 86_400
@@ -36,6 +36,20 @@ def time_text(nanoseconds: int) -> str:
     seconds, fraction = divmod(nanoseconds, NS_PER_S)
     text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
     return f"{text}.{fraction:09}".removesuffix("000") if fraction else text
+
+
+def in_zone(text: str, zone: tzinfo) -> str:
+    """A time in UTC with the offset of a zone. Outside of the years 1 to 9999 it stays as it is.
+
+    >>> in_zone("2026-01-31T23:30:00.000000001+00:00", datetime.fromisoformat("2026-01-01T00:00+01:00").tzinfo)
+    '2026-02-01T00:30:00.000000001+01:00'
+    """
+    end = len("2026-01-31T12:00:00")
+    try:
+        local = datetime.fromisoformat(text[:end] + UTC_OFFSET).astimezone(zone).isoformat()
+    except ValueError, OverflowError:
+        return text
+    return local[:end] + text[end:].removesuffix(UTC_OFFSET) + local[end:]
 
 
 def timestamp_text(nanoseconds: int) -> str:

@@ -5,7 +5,9 @@ record batches to its partial file, and converts them when it has all records.
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from datetime import tzinfo
 from functools import partial
 from typing import Any, BinaryIO
 
@@ -82,20 +84,20 @@ def write_parquet(batches: BinaryIO, target: BinaryIO) -> None:
 
 def parquet_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row | BadRow]:
     """The rows of any schema, as JSON. Raises RowError."""
-    for number, fields in parquet_fields(source, layout, warnings, int96_cells):
+    for number, fields, zones in parquet_fields(source, layout, warnings, int96_cells):
         value = ENCODER.encode(fields)  # it writes an infinity as null
         if b"null" in value and (names := [name for name, cell in fields.items() if has_infinity(cell)]):
             advice = "write the file with null in its place, or with that column cast to text"
             yield BadRow(number, f"column {quoted_names(names[:1])} has an infinity, which JSON lacks: {advice}")
         else:
-            yield Row(number, fields, value)
+            yield Row(number, fields, value, zones)
 
 
 def exported_parquet_records(
     source: BinaryIO, layout: FileLayout, warnings: ImportWarnings
 ) -> Iterator[NewRecord | BadRow]:
     """The records of a file with SCHEMA. Raises RowError."""
-    for number, fields in parquet_fields(source, layout, warnings, lambda column, _: column.to_pylist()):
+    for number, fields, _ in parquet_fields(source, layout, warnings, lambda column, _: column.to_pylist()):
         entries = fields.get("indexes") or []
         indexes: dict[str, list[object]] = {}
         for entry in entries if isinstance(entries, list) else [None]:
@@ -109,10 +111,20 @@ def exported_parquet_records(
             yield exported_record(number, {**fields, "indexes": indexes})
 
 
+def zones_in(fields: Iterable[Any], base: str = "") -> Iterator[tuple[str, tzinfo]]:
+    """The path and the zone of each column or member with times. A zone that this machine does not know is left out."""
+    for each in fields:
+        if pa.types.is_struct(each.type):
+            yield from zones_in(each.type, f"{base}{each.name}.")
+        elif pa.types.is_timestamp(each.type) and each.type.tz:
+            with suppress(*READ_ERRORS):
+                yield base + each.name, pa.scalar(0, pa.timestamp("s", each.type.tz)).as_py().tzinfo
+
+
 def parquet_fields(
     source: BinaryIO, layout: FileLayout, warnings: ImportWarnings, cells_of: Callable[[Any, Any], list[Any]]
-) -> Iterator[tuple[int, dict[str, Any]]]:
-    """The number of each row, from 1, and its cells. Raises RowError for damage, or if a required column is missing.
+) -> Iterator[tuple[int, dict[str, Any], dict[str, tzinfo]]]:
+    """The number of each row, from 1, its cells and `key_zones`. Raises RowError for damage, or for a missing column.
 
     `cells_of` gets a part of a column twice: with times of the type INT96 in microseconds, and in nanoseconds.
     """
@@ -129,13 +141,14 @@ def parquet_fields(
         check_required(header, layout.required_columns)
         names = header if len(set(header)) == len(header) else column_names(header)
         warn_of_repeated_names(header, names, warnings)
+        zones = {path: zone for path, zone in zones_in(file.schema_arrow) if path in layout.keys}
         for group in range(file.num_row_groups):
             rows = rows_per_read(file, group, source, number + 1)
             readers = [each.iter_batches(rows, row_groups=[group], use_threads=False) for each in files]
             for batches in zip(*readers, strict=True):
                 for cells in zip(*map(cells_of, batches[0].columns, batches[-1].columns), strict=True):
                     number += 1
-                    yield number, dict(zip(names, cells, strict=False))
+                    yield number, dict(zip(names, cells, strict=False)), zones
     except RowError:
         raise
     except READ_ERRORS as error:

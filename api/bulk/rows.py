@@ -4,6 +4,7 @@ import difflib
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import tzinfo
 from decimal import Decimal
 from math import inf
 from typing import Any, TypeAlias
@@ -34,11 +35,12 @@ class FieldMissing(RowError):
 
 @dataclass(slots=True)
 class Row:
-    """A parsed line, and the JSON that is stored as the value."""
+    """A parsed line, and the JSON that is stored as the value. `key_zones` has those of the key's times, by path."""
 
     line: int
     fields: Mapping[str, Any]
     value: bytes
+    key_zones: Mapping[str, tzinfo] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from .cell_types import GROUPED_NUMBER, MISREAD_AS_ISO, UnfitCell, without_separ
 from .extended_json import choice_needed, converted_row, first_wrapper
 from .field_spellings import ROWS_EXAMINED_MAX, FieldSpellings
 from .formats import ExtendedJson, Format
+from .iso_times import in_zone
 from .layout import FileLayout, IndexedField
 from .row_numbers import numbered_key
 from .rows import (
@@ -92,7 +93,7 @@ class TableRecords:
         if number <= ROWS_EXAMINED_MAX:
             self._spellings.examine(fields)
         try:
-            if len(keys) != 1:
+            if len(keys) != 1 or row.key_zones:  # a time has nothing to escape
                 key = self._joined_key(row) if keys else numbered_key(number)
             elif type(text := fields.get(keys[0])) is str and text.isascii() and text and text == text.strip():
                 key = text.encode()
@@ -160,7 +161,8 @@ class TableRecords:
     def _key_part(self, row: Row, path: str) -> bytes:
         content = unwrapped_id(row.fields[path] if path in row.fields else field_at(row.fields, path))
         if isinstance(content, str):
-            content = self._trimmed(row, path, content)
+            zone = row.key_zones and row.key_zones.get(path)  # a key is the time of the file, as in a CSV file
+            content = in_zone(content, zone) if zone else self._trimmed(row, path, content)
         elif isinstance(content, float) and content.is_integer() and abs(content) <= WHOLE_FLOAT_MAX:
             self._warnings.add("whole", f"line {row.line}: the key field {path!r} has {content}, read as {content:.0f}")
             content = int(content)  # pandas writes whole numbers in this way if one of them is missing

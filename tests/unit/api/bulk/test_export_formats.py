@@ -166,6 +166,16 @@ def test_a_record_gets_the_time_that_it_has_left() -> None:
     assert [record.ttl_at(now_s) for now_s in (0, 100, 150, 159.9999, 160, 500)] == [60, 60, 10, 0, 0, 0]
 
 
+@pytest.mark.parametrize("keys", [["at"], ["in.at"], ["at", "in.at"]], ids=str)
+def test_a_parquet_time_keeps_its_zone_only_in_a_key(keys: list[str]) -> None:
+    """So an import meets the records that earlier releases have stored for the same rows."""
+    times = pa.array([1_780_000_000_000_000_001], pa.timestamp("ns", "Europe/Berlin"))
+    content = parquet_of(pa.table({"at": times, "in": pa.StructArray.from_arrays([times], ["at"])}))
+    (record,) = imported(content, FileLayout(Format.PARQUET, keys))
+    assert record.key.split(b"/") == [b"2026-05-28T22:26:40.000000001+02:00"] * len(keys)
+    assert json.loads(record.value)["at"] == "2026-05-28T20:26:40.000000001+00:00"
+
+
 def test_any_parquet_table_is_imported_as_json() -> None:
     """Types that JSON does not have become text."""
     table = pa.table(
