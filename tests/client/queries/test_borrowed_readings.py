@@ -296,6 +296,26 @@ async def test_a_time_without_an_offset_disturbs_no_call_that_does_not_depend_on
 
 
 @virtual_time
+async def test_a_partial_index_hides_no_time_without_an_offset():
+    """Neither as the plan, nor as a narrower index, nor by its ends. It serves once both filters name a zone."""
+    async with client_of() as client:
+        view, wanted = await filled(client), {"shop": 1, **LATE}
+        await view.create_index("late", fields=["shop"], filter=LATE)
+        with pytest.raises(InvalidRequest, match=r"'late' lacks the times without an offset: .* a \$zone"):
+            await keys_of(view.query(wanted))
+        query = view.query(wanted, allow_scan=True)
+        for _ in range(2):
+            for call in (lambda: keys_of(query), query.count, lambda: query.aggregate({"n": {"$max": "shop"}})):
+                with pytest.raises(InvalidRequest, match="has a time without an offset"):
+                    await call()
+            await view.create_index("all", fields=["shop", "code"])
+        zoned = {"at": {"$gt": {"$date": NOON.isoformat(), "$zone": "+02:00"}}}
+        await view.drop_index("all")
+        await view.rebuild_index("late", filter=zoned)
+        assert await keys_of(view.query({"shop": 1, **zoned})) == SELECTED
+
+
+@virtual_time
 async def test_a_record_that_loses_its_offset_during_a_delete_stays():
     async with one_node() as (cluster, client):
         view = await filled(client, records={"a": {"at": "2020-01-01T00:00:00Z"}})
@@ -339,6 +359,23 @@ async def test_a_collection_still_finds_the_times_that_it_must_judge_itself():
             with pytest.raises(ModelMismatch, match="cheap"):
                 await keys_of(visits.query(LATE, allow_scan=True))
             await view.create_index("by_time", fields=["shop", "at:datetime:zone=UTC"])
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Europe/Berlin"])
+@virtual_time
+async def test_the_advice_of_a_view_for_a_time_without_a_zone_works(zone):
+    async with client_of() as client:
+        visits = (await filled(client)).with_codec(Codec.json(Visit))
+
+        async def advice(operand, pattern):
+            with pytest.raises(InvalidRequest) as raised:
+                await keys_of(visits.query({"at": {"$gt": operand}}))
+            return json.loads(re.search(pattern, raised.value.message)[1])
+
+        assert (await advice(NOON.replace(hour=14, tzinfo=None), r"(\{.*\})")).keys() == {"$date", "$zone"}
+        operand = {"$date": "2026-06-01T14:00", "$zone": zone}
+        await visits.create_index("by_at", fields=await advice(operand, r"fields=(\[.*\])"))
+        assert await keys_of(visits.query({"at": {"$gt": operand}})) == ([b"dear"] if zone == "UTC" else SELECTED)
 
 
 class Offer(pydantic.BaseModel):

@@ -278,7 +278,10 @@ def _object_operand(field: FieldDescriptor, value: Any, *, is_bound: bool) -> An
         return {"$uuid": str(value)}
     if isinstance(value, date) and isinstance(written, str):
         if isinstance(value, datetime) and value.utcoffset() is None and not field.zone:
-            raise field.not_stored("is compared with a time without a zone: give one to the time or to the index")
+            remedy = (
+                'write it as in {"$date": "2026-01-31T12:00", "$zone": "UTC"}, or give the model an Index with `zone`'
+            )
+            raise field.not_stored(f"is compared with a time without a zone: {remedy}")
         return time_operand(field, value)
     if hasattr(value, "get_secret_value"):
         raise field.not_stored("is a secret, which the model does not write as it is")

@@ -20,11 +20,14 @@ from uuid import UUID
 import msgspec
 
 from ringhold.api.errors import InvalidRequest, format_key
+from ringhold.core.language.filters.conditions import operands_in
 from ringhold.core.language.filters.parsing import ConditionParser, parse_filter
 from ringhold.core.language.filters.python_patterns import without_dialects
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
 from ringhold.core.language.indexes.sort_orders import SCANS_AFTER_INDEX
+from ringhold.core.language.indexes.time_zones import abbreviated
 from ringhold.core.language.subclasses import Exact, is_day
+from ringhold.core.language.values.paths import names_of
 
 from ..._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from ..._core.model_mismatch import ModelMismatch
@@ -700,15 +703,23 @@ class PlannedSelection:
         name = "_".join(["by", *(re.sub(r"\W+", "_", without_sign(each)) for each in fields)])
         name = unused_name(name, {each.name for each in getattr(model, "__indexes__", ())})
         if self._keys.is_of_view:
-            arguments = f"{json.dumps(name)}, fields={json.dumps([_with_conversion(model, it) for it in fields])}"
+            arguments = (
+                f"{json.dumps(name)}, fields={json.dumps([_with_conversion(model, it, self.filter) for it in fields])}"
+            )
             return f"On the view, call create_index({arguments}), or rebuild_index() with these fields if one exists."
         declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
         return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
 
 
-def _with_conversion(model: type, text: str) -> str:
-    """A field of a view's index, with the conversion for a date or a UUID, which `create_index` does not add."""
-    kinds = [] if ":" in text else descriptor_of(model, without_sign(text)).kinds
+def _with_conversion(model: type, text: str, wanted: ModelFilter) -> str:
+    """A field of a view's index, with what `create_index` does not add: the filter's zone, `:date` or `:uuid`."""
+    if ":" in text:
+        return text
+    field = descriptor_of(model, without_sign(text))
+    for path, each in operands_in(parse_filter(wanted.sent or "{}").root):
+        if each.zone is not None and field.kinds == [Exact.datetime] and path == names_of(field.stored):
+            return f"{text}:datetime:zone={abbreviated(each.zone.text)}"
+    kinds = field.kinds
     return f"{text}:uuid" if kinds == [UUID] else f"{text}:date" if kinds == [Exact.date] else text
 
 

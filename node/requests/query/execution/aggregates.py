@@ -27,6 +27,7 @@ from ringhold.ring.topology import Topology
 from ..large_queries import QueryWeight
 from ..leader.covered_reads import measured_field
 from ..planning.criteria_planning import QueryPlan, check_criteria
+from ..planning.index_choice import hides_times
 from ..planning.planner import Planner
 from ..planning.plans import Reading
 from .pipeline import Pipeline
@@ -126,6 +127,7 @@ class Aggregates:
         if (field := measured_field(aggregate.aggregation)) is None:
             return []
         indexes = [each for each in self._planner.indexes_on(aggregate.prefix) if field in each.definition.fields]
+        indexes = [each for each in indexes if not hides_times(each.definition, planned.filter.root)]
         indexes.sort(key=lambda each: (-len(each.definition.prefix), len(each.definition.fields)))
         if user is not None:
             indexes = [each for each in indexes if user.allows(Right.QUERY, each.definition.name.encode())]

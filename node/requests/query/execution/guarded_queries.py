@@ -370,10 +370,10 @@ def sources_of(asked: GuardedCall, planned: QueryPlan) -> list[tuple[Source, boo
     ranges = planned_source.ranges or [planned_source.bounds]
     is_small = fit_into_token(ranges)
     if (planned_source.united or not is_small) and not (asked.tag or asked.request.criteria.allow_scan):
-        message = (
-            f"a query of a transaction uses at most {RANGES_MAX} ranges of one index: make one query for each branch "
-            "of an $or or each part of a long list, or pass allow_scan to examine all records under the prefix"
-        )
+        problem = f"uses at most {RANGES_MAX} ranges of an index: make one query for each part of a long list"
+        if planned_source.united:
+            problem = "reads only one index: make one query for each branch of the $or"
+        message = f"a query of a transaction {problem}, or pass allow_scan to examine all records under the prefix"
         raise InvalidRequest(Reason.INDEX_NEEDED, message)
     if planned.access is None or planned.hides_keys or not is_small:
         return [(keys, is_unordered)]

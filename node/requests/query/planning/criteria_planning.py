@@ -53,6 +53,7 @@ from .index_choice import (
     Ranking,
     excludes_null,
     has_all_records,
+    hides_times,
     own_path,
     parse_order,
     serves_not_null,
@@ -157,6 +158,8 @@ class Wanted(NamedTuple):
 
     def may_use(self, index: KnownIndex) -> bool:
         """Whether an index has all the records, and may be queried."""
+        if not self.criteria.as_written and hides_times(index.definition, self.filter.root):
+            return False
         is_complete = has_all_records(index.definition, self.criteria.prefix)
         chosen = self.choice if isinstance(self.choice, tuple) else (self.choice,)
         return is_complete and (self.choice is None or index.token_id in chosen) and self.may_query(index)

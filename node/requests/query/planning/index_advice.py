@@ -46,6 +46,7 @@ from .index_choice import (
     access_to,
     excludes_null,
     has_own_filter,
+    hides_times,
     own_path,
     serves_not_null,
     shared_path,
@@ -397,6 +398,8 @@ def obstacle_of(definition: IndexDefinition, root: Scope, order: Order, prefix: 
         obstacles.append(f"has only the keys under {format_key(definition.prefix)}: give that prefix")
     if not has_own_filter(definition, root):
         obstacles.append(f"is partial: it serves if the filter contains {definition.filter_text}")
+    if hides_times(definition, And(tuple(root.parts))):
+        obstacles.append("lacks the times without an offset: give the times in its filter and in this one a $zone")
     if definition.rules == FIRST_RULES:
         obstacles.append("has the rules of version 0.2.0, which skip some records: run `ringhold index rebuild`")
     elif definition.rules < rules:

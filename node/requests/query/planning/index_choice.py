@@ -10,7 +10,7 @@ from math import prod
 from typing import NamedTuple, TypeAlias
 
 from ringhold.api.errors import InvalidRequest
-from ringhold.core.language.filters.conditions import Compare, ElementMatch, Not, follows_from
+from ringhold.core.language.filters.conditions import Compare, Condition, ElementMatch, Not, follows_from, operands_in
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
 from ringhold.core.language.indexes.index_fields import IndexField
@@ -317,6 +317,13 @@ def serves_not_null(definition: IndexDefinition, root: Scope) -> bool:
 def has_all_records(definition: IndexDefinition, prefix: bytes) -> bool:
     """Whether an index covers the records under a key prefix. Those of 0.2.0 (FIRST_RULES) skip NaN."""
     return prefix.startswith(definition.prefix) and definition.rules > FIRST_RULES
+
+
+def hides_times(definition: IndexDefinition, wanted: Condition) -> bool:
+    """Whether a partial index may lack a time without an offset for which the filter of a call must fail."""
+    if definition.filter is None or not (names := definition.filter.of_call.names_needing_offset):
+        return False
+    return any(each.is_time_without_zone and path[0] in names for path, each in operands_in(wanted))
 
 
 def has_own_filter(definition: IndexDefinition, root: Scope) -> bool:
