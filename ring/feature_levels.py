@@ -26,5 +26,7 @@ TOKEN_ENVELOPES_LEVEL = 10
 """Every gateway opens the envelope of a page token, and accepts a token that ignores the order of values in `$in`."""
 WORDS_LEVEL = 10
 """Every node knows the operator `$words`, and derives the entries of an index with `:words`."""
+CONDITIONAL_PATCHES_LEVEL = 10
+"""A patch of one key takes a filter as its condition."""
 DOWNTIME_LEVEL = 10
 """Replicas keep histories, journals and consistent snapshots longer by the time for which a sole node was stopped."""

@@ -217,9 +217,15 @@ class Patch(Conditional):
     maximum: Bounds | None = None
     keep_ttl: bool = True
     literal_names: bool = False
+    if_matches: Filter | None = None
+    """Takes effect only if the record matches this filter."""
 
     def _fill(self, request: kv_pb2.PatchRequest) -> None:
         request.key = to_bytes("key", self.key)
+        if self.if_matches is not None:
+            from ...core.language.filters.parsing import filter_text  # an application without filters starts faster
+
+            request.condition.matches = to_bytes("if_matches", filter_text(self.if_matches)).decode()
         request.upsert = check_bool("upsert", self.upsert)
         if not isinstance(self.add, Mapping | None):
             raise wrong_type("add", 'a mapping like {"total": 5}', self.add)
@@ -476,8 +482,9 @@ def fill_condition(
     """Sets the condition of a filled request. Raises InvalidRequest for several conditions, or an invalid version."""
     if version is None and if_absent is False and if_present is False:
         return
-    if check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None) > 1:
-        message = "a mutation takes only one of if_absent, if_present and if_version"
+    given = check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None)
+    if given > 1 or request.condition.HasField("matches"):
+        message = "a mutation takes only one of if_absent, if_present, if_version and a patch's if_matches"
         raise InvalidRequest(Reason.CONDITION_INVALID, message)
     target = request.condition.wrapped if request.condition.HasField("wrapped") else request.condition
     if if_absent:
@@ -622,6 +629,7 @@ class PatchOptions(IncrementOptions, MergeOptions, total=False):
 
     upsert: bool
     keep_ttl: bool
+    if_matches: Filter | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from typing import Any, ClassVar, Self
 
 import ringhold
 
+from . import filters
 from .calls import CANCELLED, NO_VERSION, Call, Failure, Part, Session
 from .edits import EDITS, edited
 from .reference import (
@@ -25,6 +26,7 @@ from .reference import (
 )
 from .worlds import INDEX_VALUES, LONG_TTLS_S, SHORT_TTLS_S, Palette, World
 
+CONDITIONS = ('{"u": "a"}', '{"u": {"$ne": "a"}}', '{"t": {"$in": ["a", "b"]}}', '{"n": {"$exists": true}}', "{}")
 TOO_MANY_PATCHES = Failure("PATCHES_TOO_LARGE")
 
 
@@ -178,6 +180,7 @@ class Patch(Mutation):
     ttl: float | None = None
     edits: tuple[tuple[str, str, Any], ...] = ()
     keep_ttl: bool = True
+    if_matches: str | None = None
 
     @classmethod
     def draw(cls, palette: Palette) -> Self:
@@ -193,6 +196,8 @@ class Patch(Mutation):
             patch = replace(patch, ttl=palette.ttl(), keep_ttl=False)
         if palette.has_any_edits and dice.chance(0.4):
             patch = replace(patch, merge=patch.merge if dice.chance(0.3) else None, add=(), edits=(dice.choice(EDITS),))
+        if palette.has_any_edits and not upsert and patch.condition is None and dice.chance(0.5):
+            patch = replace(patch, if_matches=dice.choice(CONDITIONS))
         return patch
 
     def arguments(self) -> dict[str, Any]:
@@ -207,6 +212,8 @@ class Patch(Mutation):
     def change(self, model: Model) -> Any:
         if self.key not in model.records and not self.upsert:
             raise Refused("KEY_NOT_FOUND")
+        if self.if_matches and not filters.matches(self.if_matches, model.records[self.key].value):
+            raise Refused("CONDITION_NOT_MET")
         document = document_of(model.records[self.key].value) if self.key in model.records else {}
         if document is None:
             raise Refused("RECORD_NOT_PATCHABLE")

@@ -70,6 +70,7 @@ class EditFlags(NamedTuple):
     """ringhold patch order/17 '{"status": "paid"}' --add total=5""",
     """ringhold patch order/17 '{"note": null}' --show""",
     """ringhold patch order/17 --add-missing 'tags="gift"' --max score=7 --set-ttl 30d""",
+    """ringhold patch order/17 '{"status": "closed"}' --if-matches '{"status": "open"}'""",
     "ringhold patch stats --add orders.paid=1 --upsert",
     cls=RecordCommand,
 )
@@ -84,6 +85,7 @@ def patch_record(
     upsert: Annotated[bool, option("--upsert", "Create the record if it is missing, with the given `--ttl`.")] = False,
     ttl: Ttl = NEVER,
     conditions: WriteConditions,
+    if_matches: Annotated[str | None, option("--if-matches FILTER", "Only if the record matches this filter.")] = None,
     show: Annotated[bool, option("--show", "Show the new record.")] = False,
 ) -> None:
     """Change some fields of a JSON record in one atomic step.
@@ -92,7 +94,7 @@ def patch_record(
     repeatable, and a string in their JSON needs double quotes. The record keeps its TTL and its explicit index entries.
     The exit code is 3 if the key does not exist, and 6 if a condition is not met.
     """
-    given: Any = with_edits({**conditions.arguments(ttl), "upsert": upsert}, edits)
+    given: Any = with_edits({**conditions.arguments(ttl), "upsert": upsert, "if_matches": if_matches}, edits)
     name = as_bytes(key)
     merge = merge_of(fields, edits)
     with options.connect() as client:

@@ -58,6 +58,7 @@ class ModelPatchOptions(EditOptions, total=False):
     keep_ttl: bool
     ttl: Duration | None
     if_version: int | None
+    if_matches: Filter | None
     timeout: Duration | None
 
 

@@ -19,7 +19,7 @@ from ringhold.api.errors import InvalidRequest, Reason, format_key
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
-from ..filters.parsing import NAMED_ZONES_MAX, Filter, parse_filter
+from ..filters.parsing import NAMED_ZONES_MAX, Filter, invalid_filter, parse_filter
 from ..indexes.conversions import NUMBER_CHARACTERS_MAX as CONVERTED_CHARACTERS_MAX
 from ..indexes.conversions import OPERAND_ZONE_REMEDY, ZONE_REMEDY, Conversion, convert_text
 from ..indexes.index_fields import parse_zone
@@ -160,12 +160,23 @@ def check_edits(edits: Sequence[Edit]) -> None:
         _check_operand(edit, edit.operand.strip())
 
 
-def work_to_check(edits: Sequence[Edit] | Sequence[kv_pb2.Edit], forms: int = 0) -> int:
-    """The work of `check_edits`, besides that for the size of the operands."""
+def parse_condition(text: str, *, upsert: bool) -> Filter:
+    """Parses the filter that a record must match to be patched. Raises InvalidRequest."""
+    if upsert:
+        raise InvalidRequest(Reason.CONDITION_INVALID, "if_matches needs a record to test, so it can't go with upsert")
+    if not text:  # often a variable that was not set
+        raise invalid_filter("the filter is empty; {} matches all records")
+    if (wanted := parse_filter(text)).has_pattern:  # a transaction could have thousands to compile at once (P8)
+        raise invalid_filter("if_matches takes no $regex: use $prefix, or test the record in `update`")
+    return wanted
+
+
+def work_to_check(edits: Sequence[Edit] | Sequence[kv_pb2.Edit], forms: int = 0, condition: str = "") -> int:
+    """The work of `check_edits` and `parse_condition`, besides that for the size of the operands."""
     filter_bytes = sum(len(each.operand) for each in edits[:EDITS_MAX] if each.kind == EditKind.REMOVE_WHERE)
     return (
         min(len(edits) + forms, EDITS_MAX) * EDIT_WORK_BYTES
-        + min(filter_bytes, FILTERS_BYTES_MAX) * PARSED_FILTER_WORK_FACTOR
+        + (min(filter_bytes, FILTERS_BYTES_MAX) + len(condition)) * PARSED_FILTER_WORK_FACTOR
     )
 
 

@@ -4,14 +4,17 @@ The result is an ordinary filter: a number becomes a `$numberDecimal`, and a tim
 because that would also move its limits for the stored times that have an offset.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Literal, TypeAlias
 
 from ..indexes.conversions import Conversion
-from ..indexes.time_zones import TimeZone
+from ..indexes.index_definitions import FIRST_RULES, IndexDefinition
+from ..indexes.index_fields import IndexField, own_path
+from ..indexes.time_zones import TimeZone, are_alike
 from ..values.comparisons import Operator
-from ..values.paths import Path, names_of
+from ..values.paths import Path, names_of, position_of
 from .parsing import CONVERSIONS, LOGICAL, Filter, encode_canonical, has_operators, parse_json
 
 FieldReading: TypeAlias = Literal[Conversion.NUMBER] | TimeZone
@@ -21,6 +24,36 @@ Readings: TypeAlias = Mapping[Path, FieldReading]
 
 _COMPARING = frozenset({*Operator, "$ne", "$not", "$elemMatch"})
 _LISTING = frozenset({"$in", "$nin", "$all"})
+
+
+def agreed_readings(declared: Mapping[Path, Sequence[IndexField]]) -> Readings:
+    """A field is a number if all its indexes say so. An index without a zone does not contradict one that has one."""
+    readings: dict[Path, FieldReading] = {}
+    for path, fields in declared.items():
+        zones = [each.zone for each in fields if each.zone is not None]
+        if {each.conversion for each in fields} == {Conversion.NUMBER}:
+            readings[path] = Conversion.NUMBER
+        elif zones and all(are_alike(zones[0], each) for each in zones):
+            readings[path] = zones[0]
+    return readings
+
+
+def readings_from(ready: Iterable[IndexDefinition], wanted: Filter) -> Readings:
+    """What a filter borrows from the `ready` indexes that cover all its records."""
+    fields: dict[Path, list[IndexField]] = {}
+    for field in chain.from_iterable(each.fields for each in ready if may_lend(each)):
+        fields.setdefault(own_path(field), []).append(field)
+    declared = {path: fields.get(path) or fields.get(without_positions(path), ()) for path in wanted.open_paths}
+    return agreed_readings(declared)
+
+
+def may_lend(index: IndexDefinition) -> bool:
+    return index.filter is None and index.rules > FIRST_RULES
+
+
+def without_positions(path: Path) -> Path:
+    """The path of all elements, which an index reads where a filter names one."""
+    return path[:1] + tuple(name for name in path[1:] if position_of(name) is None)
 
 
 def with_readings(wanted: Filter, readings: Readings) -> str:

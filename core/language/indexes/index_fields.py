@@ -16,6 +16,7 @@ from ..values.paths import (
     NAME,
     PATH,
     PATH_BYTES_MAX,
+    Path,
     position_of,
     unescaped,
     why_no_path,
@@ -242,3 +243,8 @@ def _split_json(text: str) -> tuple[str, str]:
 
 def invalid_definition(message: str) -> InvalidRequest:
     return InvalidRequest(Reason.INDEX_DEFINITION_INVALID, message)
+
+
+def own_path(field: IndexField) -> Path:
+    """The path of a field by its present names."""
+    return tuple([step.member_names[0] for step in field.steps])

@@ -196,6 +196,7 @@ class Preparer:
             yield from rehearsal.run(followed)
             return Rehearsed([], followed, rehearsal)
         predictions.follow(group, operations)
+        outline = machine.indexes.outline(self._replica_set.engine) if deriver else None
         patching = PatchingRehearsal(
             read=read,
             revision=revision,
@@ -204,9 +205,9 @@ class Preparer:
             logged_bytes=size,
             full_quotas=self.full_quotas,
             step=command.step,
+            ready_indexes=lambda key: outline.ready_on(key) if outline else (),
         )
-        unique_names = machine.indexes.outline(self._replica_set.engine).unique_names_by_prefix if deriver else None
-        results = yield from patching.compute(operations, unique_names)
+        results = yield from patching.compute(operations, outline.unique_names_by_prefix if outline else None)
         with_results = yield from with_additions(operations, results)
         return Rehearsed(results, with_results, patching)
 

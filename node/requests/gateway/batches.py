@@ -306,9 +306,9 @@ class BatchInProgress:
         """Check a mutation and add it to its command. Returns the extra work of a heavy one. Raises RingholdError."""
         if getattr(asked, "return_previous", False):
             raise previous_not_allowed()
-        if type(asked) is kv_pb2.PatchRequest and asked.edits.fields:
+        if type(asked) is kv_pb2.PatchRequest and (asked.edits.fields or asked.condition.matches):
             self._zones = self._zones or ZoneBudget()
-            self._zones.spend(zoned_operands(asked.edits))
+            self._zones.spend([*zoned_operands(asked.edits), asked.condition.matches.encode()])
         encoded = operation_of(asked, self._limits)
         check_enabled(encoded, topology.effective_level)
         work = 0
@@ -316,7 +316,7 @@ class BatchInProgress:
             if asked.return_record:
                 raise record_not_allowed()
             command.has_patches = True
-            work += work_to_check(asked.edits.fields, len(asked.edits.forms))
+            work += work_to_check(asked.edits.fields, len(asked.edits.forms), asked.condition.matches)
         if len(encoded) > LIGHT_OPERATION_BYTES_MAX:
             work += checking_work(encoded, has_patches=type(asked) is kv_pb2.PatchRequest)
         command.positions.append(position)

@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 from ringhold.api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
 from ringhold.api.limits import MIB, TTL_MS_MAX, Limits, name_key
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.core.language.documents.edits import edits_in
+from ringhold.core.language.documents.edits import edits_in, parse_condition
 from ringhold.core.language.documents.merge_patch import check_patch
 from ringhold.core.wire.transactions import READ_LESS
 from ringhold.ring.access import Permissions, Right
@@ -117,15 +117,32 @@ def patch_operation(request: kv_pb2.PatchRequest, condition: Condition | None, l
             raise InvalidRequest(Reason.PATCH_INVALID, message)
         if request.ttl_ms and request.edits.HasField("new_ttl_ms"):
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch that replaces the TTL takes none for a new record")
-        requested = requested_edits(request.edits, limits, upsert=request.upsert)
-        return encode_edit(request.key, requested, condition, checked_ttl(request.ttl_ms or request.edits.new_ttl_ms))
+        return edit_operation(request, request.edits, condition, limits)
     limits.check_value(request.merge)
     check_patch(request.merge, request.add)
+    if request.condition.HasField("matches"):  # only an EDIT has a filter
+        edits = kv_pb2.Edits(merge=request.merge)
+        for path, number in sorted(request.add.items()):
+            edits.fields.add(kind=kv_pb2.EDIT_KIND_ADD, path=path, operand=number.encode())
+        return edit_operation(request, edits, condition, limits)
     requested = encode_requested(request.merge, request.add, upsert=request.upsert)
     return encode_patch(request.key, requested, condition, checked_ttl(request.ttl_ms))
 
 
-def requested_edits(edits: kv_pb2.Edits, limits: Limits, *, upsert: bool = False, filter_text: str = "") -> bytes:
+def edit_operation(
+    request: kv_pb2.PatchRequest, edits: kv_pb2.Edits, condition: Condition | None, limits: Limits
+) -> bytes:
+    if request.condition.HasField("matches"):
+        wanted = parse_condition(request.condition.matches, upsert=request.upsert)
+        requested = requested_edits(edits, limits, filter_text=wanted.text, if_matches=True)
+    else:
+        requested = requested_edits(edits, limits, upsert=request.upsert)
+    return encode_edit(request.key, requested, condition, checked_ttl(request.ttl_ms or edits.new_ttl_ms))
+
+
+def requested_edits(
+    edits: kv_pb2.Edits, limits: Limits, *, upsert: bool = False, filter_text: str = "", if_matches: bool = False
+) -> bytes:
     """The operand of an EDIT. Raises InvalidRequest."""
     replaces_ttl = edits.HasField("new_ttl_ms")
     if not (edits.merge or edits.fields or replaces_ttl):
@@ -134,7 +151,7 @@ def requested_edits(edits: kv_pb2.Edits, limits: Limits, *, upsert: bool = False
     operands = [max(each.operand, each.converting_operand, key=len) for each in edits.fields]
     limits.check_value(b"".join([edits.merge, *operands, *(each.omit_default for each in edits.forms)]))
     check_edited(edits.merge, edited)
-    return encode_edited(edits.merge, edited, upsert=upsert, replaces_ttl=replaces_ttl)
+    return encode_edited(edits.merge, edited, upsert=upsert, replaces_ttl=replaces_ttl, if_matches=if_matches)
 
 
 MUTATIONS: Mapping[type[MutationRequest], Mutation] = {
@@ -157,6 +174,8 @@ def operation_of(request: MutationRequest, limits: Limits) -> bytes:
     if request.HasField("condition"):
         if request.condition.absent:  # as below, but faster: an import sends it with every row
             condition = ABSENT
+        elif request.condition.HasField("matches") and isinstance(request, kv_pb2.PatchRequest):
+            condition = None  # the filter is a part of the operand, because only the leader tests it
         elif not request.condition.HasField("wrapped"):
             condition = condition_of(request.condition)
         elif request.condition.wrapped.ByteSize():  # an empty one requires nothing
@@ -190,6 +209,8 @@ def checked_ttl(ttl_ms: int) -> int:
 def condition_of(condition: kv_pb2.Condition) -> Condition:
     """Convert the condition of a request. Raises InvalidRequest if it requires nothing."""
     kind = condition.WhichOneof("kind")
+    if kind == "matches":
+        raise InvalidRequest(Reason.CONDITION_INVALID, "only a patch takes a filter as its condition")
     if kind is None or kind == "wrapped" or not getattr(condition, kind):
         raise InvalidRequest(
             Reason.CONDITION_INVALID, "a condition is `absent: true`, `present: true`, or a `version` above 0"

@@ -110,13 +110,14 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
     check_operation_counts(reads=reads, writes=count - reads)
     if (size := request.ByteSize()) > limits.batch_bytes_max:
         raise too_many_bytes(Reason.TRANSACTION_INVALID, size, limits.batch_bytes_max)
-    edits = [each.patch.edits for each in operations if each.HasField("patch")]
-    if sum(work_to_check(each.fields, len(each.forms)) for each in edits) > EDITS_WORK_MAX:
+    patches = [(each.patch.edits, each.patch.condition.matches) for each in operations if each.HasField("patch")]
+    if sum(work_to_check(edits.fields, len(edits.forms), matches) for edits, matches in patches) > EDITS_WORK_MAX:
         message = "the patches of the transaction have too many edits, or too large filters, together"
         raise InvalidRequest(Reason.PATCHES_TOO_LARGE, message)
     operands = [each.relation.operand.encode() for each in request.when if each.relation.field]
-    if operands or edits:
-        ZoneBudget().spend([*operands, *(operand for each in edits for operand in zoned_operands(each))])
+    for edits, matches in patches:
+        operands += [*zoned_operands(edits), matches.encode()]
+    ZoneBudget().spend(operands)
 
 
 def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:

@@ -23,13 +23,19 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.aggregates.aggregations import Field, Function, check_sizes
 from ringhold.core.language.filters.conditions import paths_of
 from ringhold.core.language.filters.parsing import HAS_OFFSET, parse_filter
-from ringhold.core.language.filters.readings import FieldReading, Readings, with_readings
+from ringhold.core.language.filters.readings import (
+    FieldReading,
+    Readings,
+    agreed_readings,
+    may_lend,
+    with_readings,
+    without_positions,
+)
 from ringhold.core.language.indexes.conversions import Conversion
-from ringhold.core.language.indexes.index_definitions import FIRST_RULES
-from ringhold.core.language.indexes.index_fields import IndexField
-from ringhold.core.language.indexes.time_zones import TimeZone, are_alike
+from ringhold.core.language.indexes.index_fields import IndexField, own_path
+from ringhold.core.language.indexes.time_zones import TimeZone
 from ringhold.core.language.keys import prefix_end
-from ringhold.core.language.values.paths import Path, position_of
+from ringhold.core.language.values.paths import Path
 from ringhold.core.wire.filtered import selection_in
 from ringhold.core.wire.page_token import TokenOfOtherQuery
 from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
@@ -42,7 +48,6 @@ from ..router.records import is_stale
 from .execution.scan_pages import selected_groups, selected_keys
 from .execution.scatter_gather import ScatterGather
 from .planning import criteria_planning, named_index_planning
-from .planning.index_choice import own_path
 from .planning.planner import Planner
 from .planning.plans import KnownCatalog, KnownIndex, Reading, probe_of
 
@@ -106,7 +111,7 @@ class Borrower:
         """For each open path that an index could lend a reading to, what all indexes on the prefix say about it."""
         found = {}
         for path, conversions in self.open.items():
-            fields = catalog.fields_by_path.get(path) or catalog.fields_by_path.get(_without_positions(path), ())
+            fields = catalog.fields_by_path.get(path) or catalog.fields_by_path.get(without_positions(path), ())
             covering = [Declaration(*each) for each in fields if self._is_covered(each[0], catalog)]
             if any(_lent_by(each.field) and each.field.conversion in conversions for each in covering):
                 found[path] = covering
@@ -114,7 +119,7 @@ class Borrower:
 
     def _is_covered(self, index: KnownIndex, catalog: KnownCatalog) -> bool:
         definition, selection = index.definition, self.selection
-        if definition.filter is not None or definition.rules <= FIRST_RULES or index.id in catalog.failed:
+        if not may_lend(definition) or index.id in catalog.failed:
             return False
         if isinstance(selection, queries_pb2.Criteria):
             return selection.prefix.startswith(definition.prefix)
@@ -296,26 +301,13 @@ def _is_of_other_request(error: RingholdError) -> bool:
     return error.reason == Reason.REQUEST_ID_REUSED or isinstance(error, TokenOfOtherQuery)
 
 
-def _without_positions(path: Path) -> Path:
-    """The path of all elements, which an index reads where a filter names one."""
-    return path[:1] + tuple(name for name in path[1:] if position_of(name) is None)
-
-
 def _lent_by(field: IndexField) -> FieldReading | None:
     return Conversion.NUMBER if field.conversion is Conversion.NUMBER else field.zone
 
 
 def _agreed(declared: Mapping[Path, Sequence[Declaration]]) -> Readings:
-    """A field is a number if all its indexes say so. An index without a zone does not contradict one that has one."""
-    readings: dict[Path, FieldReading] = {}
-    for path, declarations in declared.items():
-        fields = [each.field for each in sorted(declarations, key=lambda each: each.known.token_id)]
-        zones = [each.zone for each in fields if each.zone is not None]
-        if {each.conversion for each in fields} == {Conversion.NUMBER}:
-            readings[path] = Conversion.NUMBER
-        elif zones and all(are_alike(zones[0], each) for each in zones):
-            readings[path] = zones[0]
-    return readings
+    by_age = {path: sorted(each, key=lambda it: it.known.token_id) for path, each in declared.items()}
+    return agreed_readings({path: [it.field for it in each] for path, each in by_age.items()})
 
 
 def _likely_first(likely: Readings, borrower: Borrower, catalog: KnownCatalog) -> Iterator[Readings]:

@@ -416,7 +416,25 @@ async def touch(call: RestCall, given: TouchParameters) -> ResultJson:
     return await mutate(call, kv_pb2.TouchRequest(ttl_ms=ttl_ms(given.ttl), **given.fields()))
 
 
-class PatchParameters(MutationParameters, kw_only=True):
+class FilteredMutationParameters(MutationParameters, kw_only=True):
+    if_matches: Annotated[str, Meta(description='Only if the record matches JSON such as {"open":true}.')] | None = None
+
+    def fields(self) -> Fields:
+        fields = super().fields()
+        return fields if self.if_matches is None else with_filter(fields, raw_bytes(self.if_matches))
+
+
+def with_filter(fields: Fields, filter_json: bytes) -> Fields:
+    """The fields of a patch with a filter as its condition. Raises InvalidRequest."""
+    if fields["condition"]:
+        raise InvalidRequest(Reason.CONDITION_INVALID, "if_matches can't go with another condition")
+    try:
+        return {**fields, "condition": {"matches": filter_json.decode()}}
+    except UnicodeDecodeError as error:
+        raise malformed("if_matches is not UTF-8") from error
+
+
+class PatchParameters(FilteredMutationParameters, kw_only=True):
     add: Annotated[
         str,
         text("Numbers to add: PATH=NUMBER, separated by commas.", "([^,]+=[^,=]+(,[^,]+=[^,=]+)*)?", "total=5"),
@@ -476,9 +494,11 @@ class PatchJson(MutationWithChanges, kw_only=True, tag="patch"):
     """Change fields of a JSON record, as described for `Changes`."""
 
     upsert: bool = False
+    if_matches: JsonObject = field(default_factory=Raw)
 
     def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
-        return kv_pb2.Operation(patch={**self.fields(), **patch_fields(self), "upsert": self.upsert})
+        fields = with_filter(self.fields(), bytes(self.if_matches)) if self.if_matches else self.fields()
+        return kv_pb2.Operation(patch={**fields, **patch_fields(self), "upsert": self.upsert})
 
 
 def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
@@ -504,7 +524,7 @@ def patch_fields(changes: ChangesJson | PatchJson) -> Fields:
     return {**fields, "merge": edits.merge, "add": add, "literal_names": edits.literal_names}
 
 
-class EditParameters(MutationParameters, kw_only=True):
+class EditParameters(FilteredMutationParameters, kw_only=True):
     upsert: Annotated[bool, Meta(description="Create the record if it is missing, with the given `ttl_s`.")] = False
     return_record: Annotated[bool, Meta(description="Include the new record.")] = False
 

@@ -199,6 +199,11 @@ class Outline:
     def ready_definitions(self) -> Mapping[int, IndexDefinition]:
         return {self.ids[position]: self.definitions[position] for position in self.positions_in((READY,))}
 
+    def ready_on(self, key: bytes) -> list[IndexDefinition]:
+        """The ready indexes whose prefix covers a key, the oldest first."""
+        ids = sorted(index_id for index_id, _ in self.deriving_by_prefix.on_key(key))
+        return [self.ready_definitions[index_id] for index_id in ids if index_id in self.ready_definitions]
+
     @cached_property
     def reserved_names(self) -> frozenset[str]:
         """The names under which a record can have no explicit entries."""

@@ -8,10 +8,11 @@ level in its row of `OPCODES`. See docs/operate/upgrade.md.
 from ringhold.api.errors import Reason, RingholdError, error_for
 from ringhold.core.language.filters.parsing import Filter
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
-from ringhold.ring.feature_levels import WORDS_LEVEL
+from ringhold.ring.feature_levels import CONDITIONAL_PATCHES_LEVEL, WORDS_LEVEL
 from ringhold.ring.topology import FEATURE_LEVEL, Topology
 
-from .operations import CONDITIONAL, OPCODES, parse_operations
+from .operations import CONDITIONAL, EDIT, OPCODES, Operation, parse_operations, split_operation
+from .patches import IF_MATCHES
 
 
 def check_enabled(operations: bytes, feature_level: int) -> None:
@@ -20,7 +21,7 @@ def check_enabled(operations: bytes, feature_level: int) -> None:
     The gateway calls this, not the leader, which may run the release that lacks the operation.
     """
     if feature_level < FEATURE_LEVEL:
-        needed = max((OPCODES[kind & ~CONDITIONAL].level for kind, _, _ in parse_operations(operations)), default=1)
+        needed = max(map(level_of, parse_operations(operations)), default=1)
         if needed > feature_level:
             raise not_enabled(needed, feature_level)
 
@@ -36,6 +37,13 @@ def check_index_enabled(definition: IndexDefinition, topology: Topology) -> None
     check_filter_enabled(definition.filter, topology)
     if definition.has_words and topology.feature_level < WORDS_LEVEL:
         raise not_enabled(WORDS_LEVEL, topology.effective_level)
+
+
+def level_of(operation: Operation) -> int:
+    kind, _, rest = operation
+    if kind & ~CONDITIONAL == EDIT and split_operation(kind, rest)[2][0] & IF_MATCHES:
+        return CONDITIONAL_PATCHES_LEVEL
+    return OPCODES[kind & ~CONDITIONAL].level
 
 
 def not_enabled(needed: int, feature_level: int) -> RingholdError:

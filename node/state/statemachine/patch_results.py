@@ -5,14 +5,18 @@ DELETE_FILTERED only test it. The *result* is what the replicas use instead of p
 either a *content* (index entries and a value) or the reason for a refusal. patches.py describes the encodings.
 """
 
+from collections.abc import Callable, Iterable
+
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import MIB
 from ringhold.core.language.documents.edits import work_to_check
 from ringhold.core.language.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ringhold.core.language.documents.relations import field_relates
 from ringhold.core.language.filters.missing_offsets import OffsetNeeded
-from ringhold.core.language.filters.parsing import Filter, parse_call_filter
+from ringhold.core.language.filters.parsing import Filter, parse_call_filter, parse_filter
 from ringhold.core.language.filters.patterns import RECORD_WORK_MAX, PatternBudget, PatternTooCostly
+from ringhold.core.language.filters.readings import readings_from, with_readings
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.core.language.slicing import Sliced
 
@@ -41,6 +45,7 @@ from .operations import (
 from .patches import (
     FAILS,
     HOLDS,
+    IF_MATCHES,
     VALUE,
     check_edited,
     decode_edited,
@@ -57,6 +62,8 @@ LOGGED_BYTES_MAX = 3 * MIB
 FILTER_WORK_MAX = 8 * MIB
 """A command tests no further record with a filter after this work, because the patches of its group wait for it."""
 
+type ReadyIndexes = Callable[[bytes], Iterable[IndexDefinition]]
+
 
 class NoMatch(Exception):
     """The record does not match the filter of an EDIT."""
@@ -66,12 +73,20 @@ class PatchEvaluator:
     """Evaluates the patches of one command, which share its limits on work and size.
 
     `logged_bytes` is the command's size without results. `deriver` gives a new value its entries in declared indexes.
+    `ready_indexes` returns those on a key that can lend a reading to the condition of its patch.
     """
 
     def __init__(
-        self, *, deriver: Deriver | None, value_bytes_max: int, logged_bytes: int, full_quotas: FullQuotas | None
+        self,
+        *,
+        deriver: Deriver | None,
+        ready_indexes: ReadyIndexes,
+        value_bytes_max: int,
+        logged_bytes: int,
+        full_quotas: FullQuotas | None,
     ) -> None:
         self._deriver = deriver
+        self._ready_indexes = ready_indexes
         self._full_quotas = full_quotas
         self._value_bytes_max = value_bytes_max
         self.result_bytes_left = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
@@ -111,7 +126,7 @@ class PatchEvaluator:
         kind, key, rest = operation
         _, _, requested = split_operation(kind, rest)
         if kind & ~CONDITIONAL == EDIT:
-            value = yield from self._edited(requested, old_value)
+            value = yield from self._edited(key, requested, old_value)
         else:
             value = yield from self._patcher.patched_sliced(old_value, *decode_requested(requested))
         if len(value) > self._value_bytes_max:
@@ -120,7 +135,7 @@ class PatchEvaluator:
         yield len(entries) * ENTRY_WORK
         return with_derived(NO_INDEXES, encode_derived(entries)) + value
 
-    def _edited(self, requested: bytes, value: bytes) -> Sliced[bytes]:
+    def _edited(self, key: bytes, requested: bytes, value: bytes) -> Sliced[bytes]:
         """The value after an EDIT. Raises NoMatch, NotPatchable and TooMuchWork."""
         merge, edited = decode_edited(requested)
         try:
@@ -128,9 +143,23 @@ class PatchEvaluator:
         except InvalidRequest as error:  # only a faulty node sends that (P11)
             raise NotPatchable(error.message) from error
         yield len(requested) + work_to_check(edited.edits)
-        if edited.filter and not (yield from self._matches(parse_call_filter(edited.filter), value)):
+        if requested[0] & IF_MATCHES:
+            yield work_to_check((), condition=edited.filter)
+            yield from self._check_condition(key, edited.filter, value)
+        elif edited.filter and not (yield from self._still_matches(parse_call_filter(edited.filter), value)):
             raise NoMatch
         return (yield from self._patcher.patched_sliced(value, merge, {}, edited.edits))
+
+    def _check_condition(self, key: bytes, text: str, value: bytes) -> Sliced[None]:
+        """Raises NoMatch, TooMuchWork, and NotPatchable if the filter has no certain answer for the value."""
+        try:
+            wanted = parse_filter(text)
+            if wanted.open_paths and (readings := readings_from(self._ready_indexes(key), wanted)):
+                wanted = parse_filter(with_readings(wanted, readings))
+            if not (yield from self._matches(wanted.of_call, value)):
+                raise NoMatch
+        except InvalidRequest as error:  # such as OffsetNeeded
+            raise NotPatchable(error.message) from error
 
     def _compare_field(self, requested: bytes, value: bytes) -> Sliced[bytes]:
         """The content that says whether a COMPARE_FIELD holds. Raises TooMuchWork."""
@@ -142,7 +171,14 @@ class PatchEvaluator:
         """The content that says whether the filter of a DELETE_FILTERED matches. Raises TooMuchWork."""
         wanted, conditions = decode_filtered(requested)
         yield len(requested)
-        return NO_INDEXES + (HOLDS + conditions if (yield from self._matches(wanted, value)) else FAILS)
+        return NO_INDEXES + (HOLDS + conditions if (yield from self._still_matches(wanted, value)) else FAILS)
+
+    def _still_matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
+        """Whether a record that a gateway has found by this filter matches it now. Raises TooMuchWork."""
+        try:
+            return (yield from self._matches(wanted, value))
+        except OffsetNeeded:  # it has changed, and is no longer a certain match
+            return False
 
     def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
         """Whether a value matches a filter. Raises TooMuchWork; for the first record, only if a pattern is too slow."""
@@ -155,8 +191,6 @@ class PatchEvaluator:
             return (yield from self._filter_cost.counting(steps))
         except PatternTooCostly as error:
             raise TooMuchWork from error
-        except OffsetNeeded:  # the record has changed since the gateway found it, and is no longer a certain match
-            return False
 
     def _within_quotas(self, operation: Operation, row: bytes, result: bytes) -> bytes:
         """The result, or a refusal in its place if a quota is full. The refusal has a guard, like any result."""

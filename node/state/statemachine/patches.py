@@ -55,6 +55,8 @@ from .encoding import (
 
 UPSERT = 0x01
 REPLACES_TTL = 0x02
+IF_MATCHES = 0x04
+"""The filter of an EDIT is as its caller wrote it, so the leader reads numbers and zones as the key's indexes do."""
 COMPUTED = 0x80
 
 VALUE = 0
@@ -114,15 +116,15 @@ def check_requested(operand: bytes, limits: Limits) -> None:
     check_patch(merge, add)
 
 
-def encode_edited(merge: bytes, edited: Edited, *, upsert: bool, replaces_ttl: bool) -> bytes:
+def encode_edited(merge: bytes, edited: Edited, *, upsert: bool, replaces_ttl: bool, if_matches: bool = False) -> bytes:
     """The requested form of an EDIT."""
-    flags = (UPSERT if upsert else 0) | (REPLACES_TTL if replaces_ttl else 0)
+    flags = (UPSERT if upsert else 0) | (REPLACES_TTL if replaces_ttl else 0) | (IF_MATCHES if if_matches else 0)
     return _HEAD.pack(flags, len(merge)) + merge + msgspec.msgpack.encode(edited)
 
 
 def is_valid_edited(operand: bytes) -> bool:
     """Whether the part of a requested EDIT that replicas read is valid."""
-    return len(operand) >= _HEAD.size and not operand[0] & ~(UPSERT | REPLACES_TTL)
+    return len(operand) >= _HEAD.size and not operand[0] & ~(UPSERT | REPLACES_TTL | IF_MATCHES)
 
 
 def decode_edited(operand: bytes) -> tuple[bytes, Edited]:

@@ -46,7 +46,7 @@ from .operations import (
     is_transaction,
     with_addition,
 )
-from .patch_results import PatchEvaluator
+from .patch_results import PatchEvaluator, ReadyIndexes
 from .patches import OtherBase
 from .quotas import FullQuotas
 from .unique_entries import Grants, RecordEntry, refusal_by_grants
@@ -204,10 +204,15 @@ class PatchingRehearsal(Rehearsal):
         logged_bytes: int,
         step: TransactionStep | None = None,
         full_quotas: FullQuotas | None = None,
+        ready_indexes: ReadyIndexes = lambda _: (),
     ) -> None:
         super().__init__(read=read, revision=revision, step=step)
         self._evaluator = PatchEvaluator(
-            deriver=deriver, value_bytes_max=value_bytes_max, logged_bytes=logged_bytes, full_quotas=full_quotas
+            deriver=deriver,
+            ready_indexes=ready_indexes,
+            value_bytes_max=value_bytes_max,
+            logged_bytes=logged_bytes,
+            full_quotas=full_quotas,
         )
         self._additions: list[Addition] = []
         self._has_reached_limit = self._evaluator.result_bytes_left < 0

@@ -57,7 +57,8 @@ def edit(choices: Choices, key: bytes, condition: Condition | None) -> bytes:
         operand = choices.pick(OPERANDS) if choices.byte() % 4 else text(choices)
         edits.append(Edit(choices.pick(tuple(EditKind)), choices.pick(PATHS), operand, choices.byte() > 200))
     edited = Edited(edits, choices.pick(("", "", '{"a":1}', "{")))
-    requested = encode_edited(text(choices), edited, upsert=choices.byte() % 2 == 0, replaces_ttl=choices.byte() > 127)
+    merge, upsert, flags = text(choices), choices.byte() % 2 == 0, choices.byte()
+    requested = encode_edited(merge, edited, upsert=upsert, replaces_ttl=flags > 127, if_matches=flags % 2 == 1)
     return encode_edit(key, requested + choices.octets() if choices.byte() == 255 else requested, condition)
 
 

@@ -23,6 +23,8 @@ from math import inf
 from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias
 
+from model import filters
+
 from ringhold import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
 from ringhold.node.state.statemachine.catalog import (
@@ -99,6 +101,7 @@ class Write:
     upsert: bool = False
     tag: str | None = None
     deletes: bool = False
+    if_matches: dict[str, Any] | None = None
     matches: "Callable[[bytes, RecordState], bool] | None" = field(default=None, repr=False)
     """If set, it is a patch of all records that match, and `key` is their prefix. It has patched `patched_keys`."""
     patched_keys: set[bytes] = field(default_factory=set, repr=False)
@@ -338,6 +341,8 @@ class Ledger:
             is_repeated = key in write.patched_keys
             write.patched_keys.add(key)
             write = replace(write, key=key, version=int(is_repeated))
+        if write.if_matches and not filters.matches(write.if_matches, before.value):
+            yield f"{write} is applied to {before}, which does not meet its condition"
         if write.version or write.has_failed:
             yield f"{write} is applied {'twice' if write.version else 'although it has failed'}"
         if overtaking := [each for each in write.later if each.version]:

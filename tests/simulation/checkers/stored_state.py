@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_fields import own_path
 from ringhold.core.language.indexes.index_values import split_fields
 from ringhold.core.language.values.paths import path_text
-from ringhold.node.requests.query.planning.index_choice import own_path
 from ringhold.node.state.statemachine.catalog import READY, load_copy
 from ringhold.node.state.statemachine.contract import load_state
 from ringhold.node.state.statemachine.dedupe import SHARES_MINUTE, decode_share

@@ -377,6 +377,7 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         ttl: Duration | None = None,
         keep_ttl: bool = True,
         if_version: int | None = None,
+        if_matches: Filter | None = None,
         return_record: bool = False,
         timeout: Duration | None = None,
         add: Sums | None = None,
@@ -394,8 +395,8 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         elements, and `remove_where` takes a filter as in `query`. Changed fields are stored as `set` would store them.
 
         Returns the new version, or the new record with `return_record`. Raises ConditionNotMet if the version differs
-        from `if_version`. Raises KeyNotFound for a missing record, unless `upsert` creates one from the patch and the
-        model's defaults, which expires after `ttl`.
+        from `if_version`, or the object does not match the filter `if_matches`. Raises KeyNotFound for a missing
+        record, unless `upsert` creates one from the patch and the model's defaults, which expires after `ttl`.
 
         In general, the client loads, changes, validates and writes back the record as in `update`, preserving unknown
         fields. For simple models, the cluster applies the patch in one step. See docs/guide/models.md.
@@ -403,7 +404,7 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         lists = {"append": append, "add_missing": add_missing, "remove": remove, "remove_where": remove_where}
         edits = {**lists, "add": add, "minimum": minimum, "maximum": maximum}
         options = {"upsert": upsert, "ttl": ttl, "keep_ttl": keep_ttl, "if_version": if_version, "timeout": timeout}
-        return await self._space.patch(key, changes, return_record, {**edits, **options})
+        return await self._space.patch(key, changes, return_record, {**edits, **options, "if_matches": if_matches})
 
     @overload
     async def delete(

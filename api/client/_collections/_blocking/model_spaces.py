@@ -132,11 +132,16 @@ class ModelSpace(KeySpace[Model, Key], ABC):
         ttl_s, keep_ttl, upsert = ttl_options(options)
         conditions = {name: options[name] for name in CONDITIONS if name in options}
         timeout = options.get("timeout")
+        wanted = self.condition_of(options)
         self.before_write(whole_key)
         # The cluster does not check the other fields. A record that it returned might fail to load after the write.
         # It would not check the shard key either.
         may_skip_read = not check_bool("return_record", return_record) and not self.keys.depend_on(patch.paths)
-        if may_skip_read and (operation := patch.operation(whole_key, ttl_s, keep_ttl, **conditions)):
+        if (
+            may_skip_read
+            and wanted is None
+            and (operation := patch.operation(whole_key, ttl_s, keep_ttl, **conditions))
+        ):
             sender = sender_of(self.client)
             try:
                 return cast("int", sender.run(sender.core.patch(operation, timeout, return_record=False)))
@@ -153,6 +158,9 @@ class ModelSpace(KeySpace[Model, Key], ABC):
         def read() -> Record | None:
             present: Record | None = self.client.get(whole_key, default=missing, timeout=timeout)
             check_condition(whole_key, present, **conditions)
+            if wanted is not None and present is not None and not wanted.matches(present):
+                problem, details = "does not match the filter", {"current_version": str(present.version)}
+                raise ConditionNotMet(Reason.CONDITION_NOT_MET, f"{format_key(whole_key)} {problem}", details)
             return present
 
         def write(present: Record | None) -> Record:
@@ -160,6 +168,16 @@ class ModelSpace(KeySpace[Model, Key], ABC):
 
         written = read_and_write(read, write, now_s() + timeout_s)
         return self.decoded(written) if return_record else written.version
+
+    def condition_of(self, options: Options) -> ModelFilter | None:
+        """The `if_matches` of a patch. The client tests the object, and writes only to the version it has tested."""
+        if (given := options.get("if_matches")) is None:
+            return None
+        if any(options.get(name) for name in ("upsert", *CONDITIONS)):
+            raise InvalidRequest(Reason.CONDITION_INVALID, "if_matches can't go with upsert or another condition")
+        wanted = self.filter_of(given)
+        wanted.check_for_changes()
+        return wanted
 
     def store_patched(
         self,

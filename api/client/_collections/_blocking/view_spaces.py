@@ -354,6 +354,8 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
     def _whole_patch(self, given: Patch) -> Patch | None:
         """The operation that the cluster can execute without the model, if there is one."""
         patch = self.patch_of(given.merge, options := options_of(given))
+        if given.if_matches is not None:
+            return None
         ttl_s, keep_ttl, upsert = ttl_options(options)
         kept = {name: options[name] for name in (*CONDITIONS, "request_id", "anchor", "upsert")}
         operation = patch.operation(self.key(given.key), ttl_s, keep_ttl, ttl=given.ttl if keep_ttl else None, **kept)

@@ -141,16 +141,18 @@ class GetResponse(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., last_ticket: _Optional[int] = ..., version_may_return: bool = ...) -> None: ...
 
 class Condition(_message.Message):
-    __slots__ = ("absent", "present", "version", "wrapped")
+    __slots__ = ("absent", "present", "version", "wrapped", "matches")
     ABSENT_FIELD_NUMBER: _ClassVar[int]
     PRESENT_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     WRAPPED_FIELD_NUMBER: _ClassVar[int]
+    MATCHES_FIELD_NUMBER: _ClassVar[int]
     absent: bool
     present: bool
     version: int
     wrapped: Condition
-    def __init__(self, absent: bool = ..., present: bool = ..., version: _Optional[int] = ..., wrapped: _Optional[_Union[Condition, _Mapping]] = ...) -> None: ...
+    matches: str
+    def __init__(self, absent: bool = ..., present: bool = ..., version: _Optional[int] = ..., wrapped: _Optional[_Union[Condition, _Mapping]] = ..., matches: _Optional[str] = ...) -> None: ...
 
 class SetRequest(_message.Message):
     __slots__ = ("key", "value", "indexes", "request_id", "anchor", "condition", "ttl_ms", "return_previous", "keep_ttl")

@@ -21,7 +21,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import IndexField, own_path
 from ringhold.core.language.values.paths import path_text
 from ringhold.core.wire import page_token
 from ringhold.core.wire.merge import Match
@@ -49,7 +49,7 @@ from ..large_queries import QueryWeight
 from ..leader.refinements import INDEX_HAS_GAPS
 from ..planning.covered_filters import is_covered
 from ..planning.criteria_planning import SCAN, Preferences, QueryPlan
-from ..planning.index_choice import NO_ORDER, Order, own_path, parse_order
+from ..planning.index_choice import NO_ORDER, Order, parse_order
 from ..planning.planner import Planner
 from ..planning.plans import Plan, Reading
 from ..planning.selection_ranges import check_paths, invalid

@@ -16,7 +16,7 @@ from ringhold.api.errors import InvalidRequest, Reason, error_for, format_key
 from ringhold.api.limits import MIB
 from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.indexes.field_values import NotIndexable, Row
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import IndexField, own_path
 from ringhold.core.language.indexes.sort_values import sort_values
 from ringhold.core.language.indexes.text_times import first_in_time
 from ringhold.core.language.slicing import WORK_PER_STEP, Sliced, Surcharge
@@ -29,7 +29,7 @@ from ringhold.node.state.statemachine.query_spec import Output, QuerySpec, Sorti
 from ringhold.node.state.storage.keyspace import END, bounds_after, make_pair
 
 from ..planning.field_bounds import ANY_VALUE, Scope, Values, values_of
-from ..planning.index_choice import excludes_null, own_path
+from ..planning.index_choice import excludes_null
 
 SORT_WORK_MAX = 128 * MIB
 """The most work for one page, on all nodes together (P12). A record counts about twice its size, plus 2 KiB."""

@@ -19,7 +19,7 @@ from ringhold.core.language.filters.parsing import Filter
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_derivation import VALUE_BYTES_MAX
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import IndexField, own_path
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.language.values.comparisons import Operand, Operator
 from ringhold.core.language.values.paths import Path
@@ -31,7 +31,6 @@ from .index_choice import (
     VALUE_WORK_BYTES,
     Access,
     access_to,
-    own_path,
     sole_values_at,
 )
 from .index_unions import parts_of

@@ -19,6 +19,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.conditions import And, ElementMatch, Or, Words, paths_of
 from ringhold.core.language.filters.parsing import Filter, parse_call_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
+from ringhold.core.language.indexes.index_fields import own_path
 from ringhold.core.language.indexes.index_values import encode_index_value
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire import positions
@@ -54,7 +55,6 @@ from .index_choice import (
     excludes_null,
     has_all_records,
     hides_times,
-    own_path,
     parse_order,
     serves_not_null,
 )

@@ -32,7 +32,7 @@ from ringhold.core.language.indexes.index_definitions import (
     signed_texts,
     unused_name,
 )
-from ringhold.core.language.indexes.index_fields import IndexField, PathStep
+from ringhold.core.language.indexes.index_fields import IndexField, PathStep, own_path
 from ringhold.core.language.indexes.time_zones import abbreviated
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.language.values.paths import Path, escaped_name, path_text
@@ -47,7 +47,6 @@ from .index_choice import (
     excludes_null,
     has_own_filter,
     hides_times,
-    own_path,
     serves_not_null,
     shared_path,
 )

@@ -13,7 +13,7 @@ from ringhold.api.errors import InvalidRequest
 from ringhold.core.language.filters.conditions import Compare, Condition, ElementMatch, Not, follows_from, operands_in
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import IndexField, own_path
 from ringhold.core.language.indexes.index_values import join_fields
 from ringhold.core.language.indexes.time_zones import are_alike
 from ringhold.core.language.slicing import Sliced, per_slice
@@ -94,10 +94,6 @@ def parse_order(texts: Sequence[str]) -> Order:
         raise invalid("the order has a field twice")
     inverted = frozenset(place for place, each in enumerate(directions) if each != directions[0])
     return Order(fields, descending=any(directions[:1]), inverted=inverted)
-
-
-def own_path(field: IndexField) -> Path:
-    return tuple([step.member_names[0] for step in field.steps])
 
 
 def is_sorted_by(wanted: IndexField, field: IndexField) -> bool:

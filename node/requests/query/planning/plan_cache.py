@@ -25,12 +25,13 @@ from ringhold.core.language.filters.conditions import (
 from ringhold.core.language.filters.parsing import Filter
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_derivation import VALUE_BYTES_MAX
+from ringhold.core.language.indexes.index_fields import own_path
 from ringhold.core.language.indexes.index_values import EXPONENT_MAX
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.language.values.comparisons import Operand, kind_of
 
 from .field_bounds import WHOLE_RECORD, values_of_comparison
-from .index_choice import VALUE_WORK_BYTES, Access, Order, Ranking, access_to, best_first, own_path, ranked_within
+from .index_choice import VALUE_WORK_BYTES, Access, Order, Ranking, access_to, best_first, ranked_within
 from .index_unions import ServedBranch, UnionSearch, parts_of
 
 FILTER_SHAPES_MAX = 512

@@ -12,7 +12,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, Gro
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import IndexField, own_path
 from ringhold.core.language.indexes.prefix_table import PrefixTable
 from ringhold.core.language.values.paths import Path
 from ringhold.node.state.reading.assumed_indexes import serving_in
@@ -25,7 +25,6 @@ from ringhold.ring.topology import Topology, group_of_partition
 
 from ...router.records import is_stale
 from ..large_queries import QueryWeight
-from .index_choice import own_path
 from .plan_cache import FilterShapes
 from .request_filters import filter_identity
 
