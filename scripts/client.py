@@ -143,7 +143,7 @@ def without_async(source: str) -> str:
 
 def formatted(source: str) -> str:
     """The module as `make lint` wants it, without the imports that only the asynchronous form uses."""
-    for command in (["check", "--fix", "--select=F401,I001"], ["format"]):
+    for command in (["check", "--fix", "--unsafe-fixes", "--select=F401,I001,C416"], ["format"]):
         ruff = [sys.executable, "-m", "ruff", *command, "--quiet", f"--stdin-filename={SOURCE}", "-"]
         source = subprocess.run(ruff, input=source, stdout=subprocess.PIPE, text=True, check=True, cwd=ROOT).stdout
     return source

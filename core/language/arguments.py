@@ -9,7 +9,7 @@ import os
 import re
 import sys
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from enum import Enum, auto
@@ -196,6 +196,8 @@ def check_str(name: str, value: str) -> str:
 def check_index_name(value: str) -> str:
     """Checks that the name of an index is a str that UTF-8 can encode."""
     if not isinstance(value, str) or not value.isascii():
+        if isinstance(value, Mapping):
+            raise TypeError("the name of an index must be a str: to select by a filter, call query(filter)")
         to_bytes("the name of an index", check_str("the name of an index", value))
     return value
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class AsyncQuery(AsyncResults[Item]):
-    """An iterator over the records that match a filter. Its methods run the query again without advancing it."""
+    """An iterator over the records that match a filter. Except for `to_list`, its methods run the query anew."""
 
     def __init__(self, source: AsyncQuerySource) -> None:
         super().__init__(source.pages, source.fetch)

@@ -85,6 +85,10 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         result: Item = self._convert(record)
         return result
 
+    async def to_list(self) -> list[Item]:
+        """Returns the remaining results as a list."""
+        return [each async for each in self]
+
     async def first(self) -> Item | None:
         """Returns the first result, or None. Changes to later results do not necessarily cause a conflict."""
         records = await self._records(self._selection.request, 0 if self._limit == 0 else 1)

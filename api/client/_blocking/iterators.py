@@ -41,6 +41,10 @@ class Results(Iterator[Item]):
         """Returns whether there are any results, including ones already returned. It does not consume a result."""
         return self._read_ahead()
 
+    def to_list(self) -> list[Item]:
+        """Fetches the remaining results, and returns them as a list."""
+        return list(self)
+
     def _read_ahead(self) -> bool:
         if not self._has_results:
             self._token_of_ahead, self._is_ahead_of_page = self._next_token(), self._pages.is_unread_page

@@ -86,6 +86,10 @@ class TransactionQuery(Iterator[Item]):
         result: Item = self._convert(record)
         return result
 
+    def to_list(self) -> list[Item]:
+        """Returns the remaining results as a list."""
+        return list(self)
+
     def first(self) -> Item | None:
         """Returns the first result, or None. Changes to later results do not necessarily cause a conflict."""
         records = self._records(self._selection.request, 0 if self._limit == 0 else 1)

@@ -65,7 +65,9 @@ class ModelPatchOptions(EditOptions, total=False):
 def check_options(given: Iterable[str], known: frozenset[str]) -> None:
     """Refuses unknown options. A misspelled `where` would select more, and the client's own would bypass the model."""
     if unknown := set(given) - known:
-        raise TypeError(f"a query has no option {min(unknown)!r}{suggestion(min(unknown), sorted(known))}")
+        name = min(unknown)
+        meant = ["order_by"] if name in ("sort", "sort_by", "order") and "order_by" in known else []
+        raise TypeError(f"a query has no option {name!r}{suggestion(name, sorted(known), meant)}")
 
 
 def check_on_mismatch(on_mismatch: OnMismatch) -> OnMismatch:

@@ -80,9 +80,15 @@ def check_token(token: str | None) -> str | None:
         return None
     if not isinstance(token, str):
         raise wrong_type("token", "a str, or a plain function that returns one", token)
-    if not token or not token.isascii() or not token.isprintable() or " " in token:
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the token is empty, or contains invalid characters")
-    return token
+    if not token:
+        problem = "is empty"
+    elif token != token.strip():
+        problem = "begins or ends with a line break or a space: remove it, as with token.strip()"
+    elif not token.isascii() or not token.isprintable() or " " in token:
+        problem = "contains a space or another character that no token has: copy it again"
+    else:
+        return token
+    raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the token {problem}")
 
 
 def user_operation(name: str, roles: Iterable[str]) -> User:

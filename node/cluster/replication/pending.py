@@ -1,7 +1,7 @@
 """What a caller waits for: the pending command or read, and the results and errors that it can end with."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, TypeAlias
 
 import msgspec
@@ -84,6 +84,8 @@ class Applied(msgspec.Struct, frozen=True):
     """Known only at the leader."""
     changed_bytes: int = 0
     """The `Cost.changed` of the command; 0 if it is small."""
+    wanted_entries: Collection[bytes] = ()
+    """The unique entries that the gateway has tried to claim for the command. An outcome does not contain values."""
 
     @property
     def stages(self) -> CommitStages:

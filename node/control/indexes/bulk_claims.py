@@ -30,6 +30,7 @@ from ...requests.transactions.plans import ProbedClaim
 from ...state.statemachine.catalog import BUILDING, FREE_CLAIMS_MAX, encode_index_command, load_copy
 from ...state.statemachine.records import RecordStateMachine
 from ...state.statemachine.stored_names import stored_name
+from ...state.statemachine.unique_entries import NULL_COUNTS, has_null
 from ...state.storage.checksums import Damaged
 from ...state.storage.keyspace import PREFIX_BYTES, Bounds, index_range
 from .build_pace import CLAIMING_ROUND_TRIPS, BuildPace
@@ -248,7 +249,11 @@ class BulkClaims:
             # A duplicate is not added to the claim, or the next build would list the first record too.
             probed = await self._claiming_writes.collect_claims(group, entries, deadline, suspects=suspects, keys_max=1)
         rivals = {key: rival for entry, key in suspects if (rival := rival_of(key, probed[entry]))}
-        return [LocalIndex.Failure(key=key, reason=DUPLICATE_PROBLEM, other_key=rivals[key]) for key in rivals]
+        notes = {key: f". {NULL_COUNTS}" for entry, key in suspects if has_null(entry) and rival_of(key, probed[entry])}
+        return [
+            LocalIndex.Failure(key=key, reason=DUPLICATE_PROBLEM + notes.get(key, ""), other_key=rival)
+            for key, rival in rivals.items()
+        ]
 
 
 def is_paused(machine: RecordStateMachine) -> bool:

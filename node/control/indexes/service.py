@@ -425,7 +425,7 @@ def describe(
         failure = described.failures.add(key=each.key, reason=each.reason)
         if each.other_key and may_read(each.other_key):
             failure.other_key = each.other_key
-            failure.reason = f"the record {format_key(each.other_key)} has the same value"
+            failure.reason = each.reason.replace("another record", f"the record {format_key(each.other_key)}", 1)
     return described
 
 

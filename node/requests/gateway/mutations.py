@@ -44,6 +44,7 @@ from ...state.statemachine.operations import (
 from ...state.statemachine.patches import Edited, check_edited, encode_edited, encode_requested
 from ...state.statemachine.quotas import quota_error
 from ...state.statemachine.stored_names import public_name
+from ...state.statemachine.unique_entries import NULL_COUNTS
 
 MutationRequest: TypeAlias = (
     kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest | kv_pb2.PatchRequest
@@ -230,7 +231,7 @@ def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | No
         if user is None or user.allows(Right.READ, result.other_key):
             details["other_key"], other = result.other_key.hex(), f"the record {format_key(result.other_key)}"
         message = f"{other} has this value in the unique index {format_key(index.encode())}"
-        return error_for(Reason.DUPLICATE_VALUE, message, details)
+        return error_for(Reason.DUPLICATE_VALUE, f"{message}. {NULL_COUNTS}" if result.has_null else message, details)
     if result.refusal == OVER_QUOTA:
         return quota_error(result.message, log_time_ms)
     if result.refusal in EXPLAINED_REFUSALS:

@@ -2,19 +2,27 @@
 
 from typing import NoReturn
 
+from msgspec.structs import replace
+
 from ringhold.api.errors import Overloaded, Reason, error_for
 
 from ...cluster.replication.pending import Applied, Mispredicted, keys_locked
-from ...state.statemachine.encoding import Outcome, Verdict, decode_outcome
+from ...state.statemachine.encoding import DUPLICATE, Outcome, Verdict, decode_outcome
+from ...state.statemachine.unique_entries import has_null
+from ...state.storage.keyspace import split_component
 from .records import unreadable
 
 
 def read_outcome(applied: Applied) -> Outcome:
     """Decode the outcome of a command. Raises InDoubt (UNKNOWN) if it is unreadable."""
     try:
-        return decode_outcome(applied.outcome)
+        outcome = decode_outcome(applied.outcome)
     except ValueError as error:
         raise unreadable("the outcome of the command", error) from error
+    if applied.wanted_entries and any(each.refusal == DUPLICATE for each in outcome.results):
+        names = {split_component(each)[0] for each in applied.wanted_entries if has_null(each)}
+        return replace(outcome, results=[replace(it, has_null=it.message.encode() in names) for it in outcome.results])
+    return outcome
 
 
 def applied_outcome(applied: Applied, changes: int | None) -> Outcome:

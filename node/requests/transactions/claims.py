@@ -71,6 +71,7 @@ class AttemptClaims:
         self, gained: Sequence[UniqueEntry], lost: Container[tuple[bytes, bytes]], branch: Branch, *, is_otherwise: bool
     ) -> list[Grant]:
         """Add the claims of a transaction to its branch, or refuse that. All its records are locked."""
+        self._plan.gained_entries = [each.entry for each in gained]
         wanted: dict[bytes, list[bytes]] = {}
         for each in gained:
             if each.entry in wanted or len(wanted) == GRANTS_MAX:

@@ -217,6 +217,8 @@ class Coordinator:
 
     def _conclude_attempt(self, plan: CommitPlan, parts: AttemptParts, command: Command, applied: Applied) -> Decided:
         """Read the home's answer, and abort the parts that it does not commit. Raises TryAgain unless it is final."""
+        if wanted := plan.wanted_claims or plan.gained_entries:
+            applied = msgspec.structs.replace(applied, wanted_entries=wanted)
         outcome = read_outcome(applied)
         decision = self._decision_in(outcome)
         self._abort_unlisted(plan.home, parts, decision)

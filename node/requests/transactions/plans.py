@@ -11,7 +11,7 @@ A command of one partition also gets a plan if it must claim values of a unique 
 lock the claims. See docs/internals/transactions.md.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -115,6 +115,8 @@ class CommitPlan:
     """Whether the home must report like the others, because a transaction gains unique entries, or probably does."""
     predicted_claims: dict[bytes, list[bytes]] = field(default_factory=dict)
     """The entries that a transaction probably gains, each with its key. Only the first attempt uses them."""
+    gained_entries: Collection[bytes] = ()
+    """The entries that the reports of a transaction's latest attempt have named."""
     probed_keys: dict[bytes, None] = field(default_factory=dict)
     """Records that were locked when an attempt *probed* whether they have an entry. The next one locks them first."""
     suspects: Sequence[tuple[bytes, bytes]] = ()

@@ -382,6 +382,8 @@ class OperationResult(msgspec.Struct, frozen=True):
     row: bytes | None = None
     message: str = ""
     other_key: bytes = b""
+    has_null: bool = False
+    """For a DUPLICATE: whether the gateway knows that the command wanted an entry with null in that index."""
 
 
 class Outcome(msgspec.Struct, frozen=True):

@@ -28,8 +28,9 @@ import msgspec
 from xxhash import xxh3_64_intdigest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Branch, Grant, Report, UniqueEntry
+from ringhold.core.language.indexes.index_values import split_fields, without_directions
 
-from ..storage.keyspace import END, PREFIX_BYTES, Kind, prefix
+from ..storage.keyspace import END, PREFIX_BYTES, Kind, prefix, split_component
 from .cost import ROW_WORK
 from .declared_indexes import DeclaredIndexes
 from .encoding import DUPLICATE, NO_INDEXES, NOT_INDEXABLE, NotApplied, Verdict, encode_refusal, split_valid_indexes
@@ -43,6 +44,11 @@ Grants: TypeAlias = Mapping[bytes, Grant]
 
 SINGLE_LOOKUPS_MAX = 8
 """More index rows than this are prefetched together."""
+
+NULL_COUNTS = (
+    "After the index's first field, null or a missing field counts as a value. "
+    'To leave such records out, give the index a filter such as {"FIELD": {"$ne": null}}'
+)
 
 TOO_MANY_CLAIMS = encode_refusal(
     NOT_INDEXABLE,
@@ -219,6 +225,15 @@ def duplicate_refusal(entry: bytes, other_key: bytes) -> bytes:
 def name_of(entry: bytes) -> bytes:
     """The name of an entry's index, with its END. An entry is `name | END | value | END`, both escaped."""
     return entry[: entry.find(END) + len(END)]
+
+
+def has_null(entry: bytes) -> bool:
+    """Whether an entry is of a compound index, and has null in a field."""
+    value, _ = split_component(entry[len(name_of(entry)) :])
+    try:
+        return None in split_fields(without_directions(value))
+    except ValueError:  # it has one field
+        return False
 
 
 def split_index_key(index_key: bytes) -> UniqueEntry:

@@ -60,7 +60,7 @@ async def test_a_patch_that_does_not_match_fails_alone_in_a_batch_and_undoes_a_t
     patches = [Patch(key, add={"n": 1}, if_matches=OPEN) for key in "ab"]
     with pytest.raises(ConditionNotMet):
         await tickets.transact().then(*patches).commit()
-    first, second = await tickets.batch(patches)
+    first, second = await tickets.batch(patches, raise_on_error=False)
     assert (type(first), type(second)) == (int, ConditionNotMet)
     assert [each.value for each in await tickets.get_many(["a", "b"])] == [{**OPEN, "n": 1}, CLOSED]
     with pytest.raises(ModelMismatch, match="only the client can check"):

@@ -565,7 +565,7 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         `filter` and `order_by` use the model's field names and types, and a missing field counts as its default. The
         query goes to one partition if it is made on a `shard` or specifies one value for the shard key.
         """
-        check_options(options, PlannedOptions.__optional_keys__)
+        check_options(options, PlannedOptions.__optional_keys__ | {"order_by", "on_mismatch"})
         return self._space.query(
             filter, {**options, "order_by": order_by, "on_mismatch": check_on_mismatch(on_mismatch)}
         )

@@ -16,7 +16,7 @@ from ringhold.api.errors import (
     Unsupported,
     format_key,
 )
-from ringhold.core.language.arguments import Duration, check_bool, check_str
+from ringhold.core.language.arguments import Duration, check_bool, check_index_name, check_str
 from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL, TOKEN_ENVELOPES_LEVEL
 
 from ..._blocking.paging import PAUSE_S_MAX, PAUSES_S, index_listing
@@ -77,7 +77,7 @@ class CollectionIndexes:
         return sender_of(self._client)
 
     def named(self, name: str) -> ModelIndex:
-        if check_str("name", name) not in self._indexes:
+        if check_index_name(name) not in self._indexes:
             raise ModelMismatch(f"{self._keys.model.__name__} has no index {name!r}{suggestion(name, self._indexes)}")
         return self._indexes[name]
 
