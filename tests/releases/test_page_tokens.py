@@ -150,6 +150,10 @@ def test_a_filter_borrows_from_indexes_only_once_no_gateway_is_of_0_12(tmp_path)
         query = queries_pb2.QueryRequest(criteria=CRITERIA)
         assert [len(result(each, query)[0]) for each in ([old, new], [new, old])] == [RECORDS // 2] * 2
         begun = send(old, query)
+        patch = kv_pb2.PatchRequest(key=b"a/0", merge=b'{"n":null}', condition={"matches": '{"n":-1}'})
+        for node, refusal in ((old, "a condition is"), (new, "cluster upgrade")):  # neither ignores the filter
+            with grpc.insecure_channel(node.grpc) as channel, pytest.raises(grpc.RpcError, match=refusal):
+                channel.unary_unary("/ringhold.v1.KV/Patch")(patch.SerializeToString(), timeout=60)
         upgrade(old)
         client.admin.change(RaiseFeatureLevel())
         wait_until(lambda: all(len(result([node], query)[0]) == RECORDS for node in nodes), "both gateways borrow")

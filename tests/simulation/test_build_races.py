@@ -1,6 +1,5 @@
 """Unique indexes that are built while writers compete for their values (P16)."""
 
-import asyncio
 import re
 from functools import partial
 
@@ -15,6 +14,7 @@ from simulation.workloads.transaction_workload import request_of
 from simulation.world.patches import patched
 from simulation.world.seams import used_by
 from simulation.world.workers import run_with_bug
+from support.virtual_time import pass_time
 
 from ringhold import Delete, DuplicateValue
 from ringhold.api.errors import Reason
@@ -65,7 +65,7 @@ def test_a_transaction_may_hand_over_a_value_whose_entry_is_built_under_its_lock
             if race.first_held:
                 race.first_held.clear()
                 race.second_held.clear()
-                await asyncio.sleep(PASS_S)
+                await pass_time(PASS_S)
             return await claim(*arguments, **named)
 
         with patched(

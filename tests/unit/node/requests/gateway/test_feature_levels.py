@@ -11,6 +11,7 @@ from ringhold.api.errors import Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.filters.parsing import FIELD_OPERATORS
 from ringhold.node.state.statemachine.operations import INCREMENT, OPCODES
+from ringhold.ring.feature_levels import CONDITIONAL_PATCHES_LEVEL
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 
@@ -57,3 +58,21 @@ def test_a_new_operator_needs_a_gate():
     comparisons = {"$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$in", "$nin", "$exists", "$prefix", "$type", "$not"}
     others = {"$all", "$elemMatch", "$size", "$regex", "$options", "$regularExpression"}
     assert set(FIELD_OPERATORS) == comparisons | others | {"$words"}  # client/queries/test_word_search.py
+
+
+@virtual_time
+async def test_a_patch_with_a_filter_waits_for_its_level():
+    fields = {"key": b"k", "merge": b'{"a":1}', "condition": {"matches": "{}"}}
+    async with small_cluster("a") as cluster:
+        gateway, deadline = cluster.nodes["a"].gateway, cluster.clock.now() + 10
+        cluster.topology = replace(cluster.topology, feature_level=CONDITIONAL_PATCHES_LEVEL - 1)
+        for call, request in (
+            (gateway.mutate, kv_pb2.PatchRequest(**fields)),
+            (gateway.mutate, kv_pb2.PatchRequest(**fields, return_record=True)),
+            (gateway.transact, kv_pb2.TransactRequest(then=[{"patch": fields}])),
+            (gateway.transact, kv_pb2.TransactRequest(then=[{"patch": fields}, *transfer(b"x", b"y")["then"]])),
+        ):
+            with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+                await call(request, deadline)
+        (refused,) = (await gateway.batch(kv_pb2.BatchRequest(operations=[{"patch": fields}]), deadline)).results
+        assert refused.error.reason == "FEATURE_NOT_ENABLED"
