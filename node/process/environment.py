@@ -37,7 +37,7 @@ from ..state.datadir.disk_space import DirectoryDevice, LocalDirectoryDevice
 from ..state.datadir.leftovers import DirectoryLeftovers
 from ..state.own_records.topology_store import TopologyStore
 from .division import fitting_processes
-from .pod import later_pods, only_joins
+from .pod import later_pods
 from .startup import OpenedDirectory
 
 IDENTIFY_S_MAX = 2.0
@@ -147,7 +147,7 @@ def expected_founders(config: NodeConfig, identity: Identity) -> int:
     A node without seeds on a loopback address creates a cluster of its own. A node whose directory belonged to a
     decommissioned node never creates a cluster. Nor does a further process, so that one machine can't pose as several.
     """
-    if identity.former or only_joins(config) or identity.name != first_process_name(identity.name):
+    if identity.former or identity.name != first_process_name(identity.name):
         return 0
     if not config.seeds and is_loopback(parse_address(config.http_address)[0]):
         return 1

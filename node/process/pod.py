@@ -207,12 +207,3 @@ def later_pods(config: NodeConfig) -> tuple[str, ...]:
             return ()
         ordinals.append(pod[1])
     return tuple(f"{own[0]}-{max(ordinals) + step}.{domain}" for step in range(1, LATER_PODS + 1))
-
-
-def only_joins(config: NodeConfig) -> bool:
-    """Whether this pod comes after the seeds, and so must only join a cluster, never form one.
-
-    All pods have the same flags. If five start at once, two more founders than expected would block the three.
-    """
-    has_founders = len(config.seeds) >= (config.bootstrap_expect or 0)
-    return has_founders and config.http_address not in config.seeds and bool(later_pods(config))

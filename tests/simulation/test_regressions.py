@@ -78,11 +78,9 @@ def ignore_event(event: str, /, **figures: object) -> None:
 def test_a_joining_node_does_not_block_the_bootstrap() -> None:
     """A node without --bootstrap-expect that gossip knows before the bootstrap neither takes part nor blocks it."""
     founders = {"a:2": empty("a", 2), "b:2": empty("b", 2)}
-    decision = decide(founders["a:2"], "a:2", {**founders, "c:2": empty("c", 0)})
+    decision = decide(founders["a:2"], SEEDS, {**founders, "c:2": empty("c", 0)})
     assert isinstance(decision, CreateCluster)
     assert [state.node.name for state in decision.nodes] == ["a", "b"]
-    stranger = empty("c", 3)
-    assert not isinstance(decide(founders["a:2"], "a:2", {**founders, "c:2": stranger}), CreateCluster)
 
 
 def test_an_expired_anchor_of_the_client_is_a_timeout() -> None:

@@ -208,9 +208,7 @@ class Bootstrap:
             states = {address: answer for address, answer in others.items() if isinstance(answer, FormationState)}
             members = {address: state for address, state in states.items() if state.cluster_id}
             answers |= members
-            decision = decide(own, self._seeds[0], answers)
-        if isinstance(decision, CreateCluster) and (silent := self._silent_seeds(answers)):
-            decision = WaitForCluster(f"these seeds have not answered, and may have a cluster: {', '.join(silent)}")
+            decision = self._decide(answers)
         match decision:
             case CreateCluster(nodes):
                 await self._create_cluster(nodes)
@@ -218,11 +216,6 @@ class Bootstrap:
                 await self._join_cluster(address, answers[address])
             case WaitForCluster(reason):
                 self._wait_for(reason)
-
-    def _silent_seeds(self, answers: Mapping[str, FormationState]) -> list[str]:
-        """The seeds to wait for. Otherwise new nodes could stand in for founders that are only down or cut off."""
-        silent = [seed for seed in self._seeds if seed not in answers]
-        return silent if len(self._seeds) - len(silent) < self._settings.bootstrap_expect else []
 
     async def _try_sample(self, addresses: Sequence[str]) -> bool:
         """Ask the first of these nodes and a few others, and join if one has a cluster.
@@ -245,11 +238,7 @@ class Bootstrap:
     def _decide(self, answers: Mapping[str, FormationState]) -> Decision:
         if self._store.rebuilt_engine is not None:
             return decide_after_engine_loss(self._store.rebuilt_engine.cluster_id, answers)
-        own = self.own_state()
-        is_alone = all(state.node.id == own.node.id for state in answers.values())
-        if is_alone and not own.bootstrap_expect and self._failures.last_error(self._seeds):
-            return WaitForCluster("no seed has answered yet")  # `decide` would suggest that they have no cluster
-        return decide(own, self._seeds[0] if self._seeds else "", answers)
+        return decide(self.own_state(), self._seeds, answers)
 
     async def _create_cluster(self, nodes: Sequence[FormationState]) -> None:
         own = self.own_state()
@@ -419,6 +408,7 @@ def formation_state(settings: NodeSettings, store: TopologyStore) -> FormationSt
         feature_level_max=settings.feature_level_max,
         processes=settings.processes,
         is_standalone=settings.is_standalone,
+        has_lost_engine=store.rebuilt_engine is not None,
     )
 
 

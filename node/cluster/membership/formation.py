@@ -1,7 +1,8 @@
 """Decides whether a node without a cluster creates one, joins one, or waits. Pure: `bootstrap.py` does the requests.
 
-Only the node at the first seed creates a cluster, and only if all expected nodes answer that they have no cluster and
-the same settings. So a node that has lost its disk never creates a second cluster. See docs/internals/cluster.md.
+Only the node at the first seed creates a cluster, and only if all seeds answer that they have none. The seeds must be
+at least `bootstrap_expect` machines, and only they become founders. So new nodes can't stand in for members that are
+down, and a second cluster takes the loss of every seed's disk. See docs/internals/cluster.md.
 """
 
 import hashlib
@@ -11,7 +12,8 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from ringhold.ring.node import NodeDescriptor, process_name
+from ringhold.core.text.listing import listed
+from ringhold.ring.node import NodeDescriptor, first_process_name, process_name
 from ringhold.ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 
 from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
@@ -23,6 +25,8 @@ REQUEST_NEWEST = b""
 REQUEST_FIRST = b"founding"
 """Bodies of a request on TOPOLOGY_ROUTE: for the newest topology, or for the first one (epoch 1)."""
 
+ONLY_JOINS = "lacks --bootstrap-expect or has the directory of a removed node"
+
 
 @dataclass(frozen=True, slots=True)
 class FormationState:
@@ -31,6 +35,7 @@ class FormationState:
     `cluster_id` is empty and `epoch` is 0 if the node belongs to no cluster. `seeds` is the hash of its list of seeds.
     `feature_level_max` is the highest level that its release supports; the releases of level 1 don't send it.
     `processes` is the number of nodes that one command runs on its machine. `is_standalone`: see standalone.py.
+    `has_lost_engine`: it belongs to a cluster although `cluster_id` is empty, and waits to copy its data from there.
     """
 
     node: NodeDescriptor
@@ -44,6 +49,7 @@ class FormationState:
     feature_level_max: Annotated[int, Meta(ge=1, le=FEATURE_LEVEL_MAX)] = 1
     processes: Annotated[int, Meta(ge=1, le=1_000)] = 1
     is_standalone: bool = False
+    has_lost_engine: bool = False
 
     def differing_flags(self, other: "FormationState") -> list[str]:
         """The flags whose values differ between the two nodes, of those that must be equal on all founding nodes."""
@@ -76,39 +82,72 @@ def hash_of_seeds(seeds: Sequence[str]) -> str:
     return hashlib.sha256("\n".join(seeds).encode()).hexdigest()[:16]
 
 
-def decide(own: FormationState, first_seed: str, answers: Mapping[str, FormationState]) -> Decision:
+def decide(own: FormationState, seeds: Sequence[str], answers: Mapping[str, FormationState]) -> Decision:
     """What a node without a cluster should do. `answers` has the states by contacted address, its own included."""
-    others = {state.node.id: state for state in answers.values() if state.node.id != own.node.id}
-    members = [(address, state) for address, state in answers.items() if state.cluster_id]
-    if members:
+    if members := [(address, state) for address, state in answers.items() if state.cluster_id]:
         return choose_member(own, members)
+    if silent := [seed for seed in seeds if seed not in answers]:
+        return WaitForCluster(f"no valid answer yet from these seeds, which may have a cluster: {listed(silent)}")
+    if lost := [answers[seed] for seed in seeds if answers[seed].has_lost_engine]:
+        return WaitForCluster(
+            f"these seeds belong to a cluster, but have lost their engines: {names_of(lost)}. See {LOST_DISKS_PAGE}"
+        )
     if not own.bootstrap_expect:
-        return WaitForCluster(
-            "no seed belongs to a cluster yet, and without --bootstrap-expect this node does not create one"
-        )
-    others = {node_id: state for node_id, state in others.items() if state.bootstrap_expect}  # others only want to join
-    nodes = [own, *(others[node_id] for node_id in sorted(others))]
-    if len(nodes) < own.bootstrap_expect:
-        answered = ", ".join(sorted(state.node.name for state in others.values())) or "none"
-        missing = own.bootstrap_expect - len(nodes)
-        return WaitForCluster(f"{missing} of {own.bootstrap_expect} nodes have not answered yet (so far: {answered})")
-    if old := sorted(state.node.name for state in others.values() if state.feature_level_max < FEATURE_LEVEL_MIN):
-        return WaitForCluster(f"these nodes run a release that is too old, and need this one: {', '.join(old)}")
-    differing = {state.node.name: flags for state in others.values() if (flags := own.differing_flags(state))}
-    if differing:
+        is_first_process = own.node.name == first_process_name(own.node.name)
+        cause = ONLY_JOINS if is_first_process else "is not the first process of its machine"
+        return WaitForCluster(f"no seed belongs to a cluster yet, and this node creates none, because it {cause}")
+    return decide_among_empty_seeds(own, seeds, answers)
+
+
+def decide_among_empty_seeds(
+    own: FormationState, seeds: Sequence[str], answers: Mapping[str, FormationState]
+) -> Decision:
+    """Create the cluster if this node is the first seed, and enough of the seeds' machines agree to found it."""
+    machines = {first_process_name(answers[seed].node.name) for seed in seeds}
+    nodes = {state.node.id: state for state in (own, *answers.values())}.values()
+    of_seeds = [state for state in nodes if first_process_name(state.node.name) in machines]
+    founders = [state for state in of_seeds if state.bootstrap_expect]
+    if reason := disagreement(own, founders):
+        return WaitForCluster(reason)
+    if len(machines) < own.bootstrap_expect:
+        unlisted = [state.node for state in nodes if state.bootstrap_expect and state not in founders]
+        return WaitForCluster(too_few_seeds_text(own.bootstrap_expect, len(machines), unlisted))
+    creator = answers[seeds[0]]
+    if creator.node.name != first_process_name(creator.node.name):
+        return WaitForCluster(f"the first seed must be the first process of its machine, but is {creator.node.name}")
+    if len(founders) < own.bootstrap_expect or not creator.bootstrap_expect:
+        joiners = [state for state in of_seeds if state.node.name in machines and not state.bootstrap_expect]
+        if not joiners:
+            return WaitForCluster("a seed is a further process of its machine, and the first one has not answered yet")
+        return WaitForCluster(f"each of these seeds only joins a cluster, because it {ONLY_JOINS}: {names_of(joiners)}")
+    if creator.node.id != own.node.id:
+        return WaitForCluster(f"the node at the first seed, {seeds[0]}, creates the cluster")
+    return with_further_processes(founders, nodes)
+
+
+def names_of(states: Iterable[FormationState]) -> str:
+    return ", ".join(sorted({state.node.name for state in states}))
+
+
+def disagreement(own: FormationState, founders: Sequence[FormationState]) -> str:
+    """Why these nodes can't be in one new cluster; empty if they can."""
+    if old := [state for state in founders if state.feature_level_max < FEATURE_LEVEL_MIN]:
+        return f"these nodes run a release that is too old, and need this one: {names_of(old)}"
+    if differing := {state.node.name: flags for state in founders if (flags := own.differing_flags(state))}:
         flags_by_node = "; ".join(f"{name}: {', '.join(differing[name])}" for name in sorted(differing))
-        return WaitForCluster(f"settings that must be equal on all nodes differ from this node's ({flags_by_node})")
-    if len(nodes) > own.bootstrap_expect:
-        return WaitForCluster(
-            f"{len(nodes)} nodes without a cluster have answered, but --bootstrap-expect is {own.bootstrap_expect}"
-        )
-    names = [state.node.name for state in nodes]
-    if len(set(names)) < len(names):
-        return WaitForCluster("two nodes have the same name")
-    creator = answers.get(first_seed)
-    if creator is None or creator.node.id != own.node.id:
-        return WaitForCluster(f"the node at the first seed, {first_seed}, creates the cluster")
-    return with_further_processes(nodes, answers.values())
+        return f"settings that must be equal on all nodes differ from this node's ({flags_by_node})"
+    names = [state.node.name for state in founders]
+    return "two nodes have the same name" if len(set(names)) < len(names) else ""
+
+
+def too_few_seeds_text(expected: int, machines: int, unlisted: Iterable[NodeDescriptor]) -> str:
+    """The advice has two cases: after the loss of a disk, adding only empty nodes would create the second cluster."""
+    addresses = ",".join(sorted(node.http_address for node in unlisted))
+    return (
+        f"--bootstrap-expect is {expected}, but the seeds name only {machines} of these machines, so this node creates "
+        "no cluster. If the cluster exists already, add its members to --seeds. If it is new, add the other founders "
+        f"to --seeds on all of them{f' (so far: {addresses})' if addresses else ''}"
+    )
 
 
 def choose_member(own: FormationState, members: Sequence[tuple[str, FormationState]]) -> Decision:

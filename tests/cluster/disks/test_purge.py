@@ -63,6 +63,7 @@ async def test_a_cluster_keeps_no_deleted_value(tmp_path: Path, engine: str) -> 
         pytest.importorskip("rocksdict")
     nodes = node_processes(tmp_path, 4, [*FEW_PARTITIONS, "--engine", engine, "--bootstrap-expect", "3"])
     for node in nodes:
+        node.arguments = [*node.arguments, "--seeds", ",".join(each.http for each in nodes[:3])]
         node.command_prefix = [sys.executable, str(SHORT_RETRIES)]
     kinds, victim = (*KINDS, *KINDS_IN_OUTCOMES), nodes[1]
     endpoints, dead = [node.grpc for node in nodes[:3]], names_of(kinds)

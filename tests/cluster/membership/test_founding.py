@@ -19,7 +19,7 @@ from support.load import PAUSE_S, running_load
 from support.lost_disks import NO_BALLAST, stop
 from support.nodes import READY_TIMEOUT_S, NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 from support.ports import are_free, free_ports
-from support.releases import RELEASE_0_11, Release
+from support.releases import RELEASE_0_11
 
 from ringhold import ChangeRefused, Client, RingholdError
 
@@ -290,14 +290,33 @@ def test_a_recovered_node_says_that_it_waits_for_a_seed(grown, tmp_path: Path) -
             assert client.get("balance").value == b"200"
 
 
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("release", [None, RELEASE_0_11], ids=["present", "0.11.0"])
-def test_founders_may_have_only_the_first_as_their_seed(tmp_path: Path, release: Release | None) -> None:
-    """That node has no seed but itself. It can't found a cluster alone, so it needs no other."""
-    nodes = node_processes(tmp_path, 2)
+def founders_with_one_seed(folder: Path) -> list[NodeProcess]:
+    nodes = node_processes(folder, 2)
     for node in nodes:
         node.arguments = [*SMALL, "--seeds", nodes[0].http, "--bootstrap-expect", "2"]
-        node.release = release
+    return nodes
+
+
+@pytest.mark.exhaustive
+def test_founders_with_one_seed_say_which_to_add(tmp_path: Path) -> None:
+    """With those seeds they form their cluster."""
+    first, second = nodes = founders_with_one_seed(tmp_path)
+    with started(*nodes):
+        for node in nodes:
+            wait_for_log(node, f"add the other founders to --seeds on all of them (so far: {second.http})")
+        assert "cluster_created" not in first.output
+    for node in nodes:
+        node.arguments = [*node.arguments, "--seeds", f"{first.http},{second.http}"]
+    with running_nodes(nodes), Client(first.grpc, timeout=60) as client:
+        assert [node.name for node in client.admin.topology().nodes] == [first.name, second.name]
+
+
+@pytest.mark.exhaustive
+def test_members_may_have_only_the_first_as_their_seed(tmp_path: Path) -> None:
+    """An earlier release has founded their cluster with these settings."""
+    nodes = founders_with_one_seed(tmp_path)
+    for node in nodes:
+        node.release = RELEASE_0_11
     with running_nodes(nodes), Client(nodes[0].grpc, timeout=60) as client:
         client.set("key", "value")
         assert nodes[0].terminate() == 0

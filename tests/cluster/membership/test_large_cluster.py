@@ -37,7 +37,6 @@ NODES_PER_CORE_MAX = 8
 PATIENCE = 1 if (HOSTS + 1) * PROCESSES / (os.cpu_count() or 1) <= NODES_PER_CORE_MAX else 6
 """Multiplies the deadlines. 27 nodes on two cores wait for a core nine tenths of the time."""
 
-SEEDS = 3
 PRELOADED_RECORDS = 2_000
 BATCH_SIZE = 200
 VALUE_BYTES = 500
@@ -68,7 +67,7 @@ class Host(NodeProcess):
 def new_hosts(folder: Path) -> list[Host]:
     """The founders, and one host that joins later. They are not started."""
     ports = [free_ports(2 * PROCESSES)[0] for _ in range(HOSTS + 1)]
-    seeds = ",".join(f"127.0.0.1:{port + 1}" for port in ports[:SEEDS])
+    seeds = ",".join(f"127.0.0.1:{port + 1}" for port in ports[:HOSTS])
     hosts = []
     for number, port in enumerate(ports, 1):
         name = f"host{number}"

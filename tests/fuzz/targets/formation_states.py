@@ -37,7 +37,7 @@ def check(data: bytes) -> None:
     except WireError:
         return
     for own in (OWN, answers["b.example:50052"]):
-        decide(own, "a.example:50052", answers)
+        decide(own, list(answers), answers)
         decide_after_engine_loss("c1", answers)
     with suppress(WireError):
         asyncio.run(LEVELS.handle_pin_request(choices.json_text({"node_id": "a", "level": FEATURE_LEVEL})))

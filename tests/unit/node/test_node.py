@@ -172,7 +172,7 @@ async def test_a_stop_while_a_node_waits_for_others_is_clean() -> None:
     await node.start()
     await pass_time(30)
     assert not node.is_ready
-    with pytest.raises(Unavailable, match="2 of 3 nodes have not answered"):
+    with pytest.raises(Unavailable, match="may have a cluster: b:2, c:2"):
         node.check_ready()
     await node.stop()
     assert tasks_left() == set()

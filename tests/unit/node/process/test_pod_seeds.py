@@ -1,11 +1,11 @@
-"""Which pods of a StatefulSet found a cluster, and which others they ask first."""
+"""Which other pods the seeds of a StatefulSet ask before they found a cluster."""
 
 from pathlib import Path
 
 import pytest
 
 from ringhold.node.config import NodeConfig
-from ringhold.node.process.pod import later_pods, only_joins
+from ringhold.node.process.pod import later_pods
 
 SEEDS = tuple(f"db-{ordinal}.peers.shop.svc:50052" for ordinal in range(3))
 
@@ -19,16 +19,6 @@ def pod(ordinal, seeds=SEEDS, on_sigterm="kubernetes"):
         bootstrap_expect=3,
         on_sigterm=on_sigterm,
     )
-
-
-def test_only_the_seeds_are_founders():
-    """So a StatefulSet can start with five pods."""
-    assert [only_joins(pod(ordinal)) for ordinal in range(5)] == [False, False, False, True, True]
-
-
-def test_a_single_seed_needs_other_founders():
-    """Otherwise three would never answer."""
-    assert not only_joins(pod(1, SEEDS[:1]))
 
 
 def test_the_pods_after_the_seeds_are_asked():
@@ -46,5 +36,5 @@ def test_the_pods_after_the_seeds_are_asked():
     ],
 )
 def test_nothing_follows_from_other_seeds(config):
-    """The node might be a founder under another name."""
-    assert (later_pods(config), only_joins(config)) == ((), False)
+    """Their names say nothing about further pods."""
+    assert later_pods(config) == ()

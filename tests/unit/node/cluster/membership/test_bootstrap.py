@@ -83,7 +83,7 @@ async def test_waiting_nodes_report_the_missing_ones() -> None:
     for node in (a, b):
         node.start()
     await pass_time(60)
-    assert "1 of 3 nodes have not answered yet (so far: b)" in a.bootstrap.waiting_for
+    assert "may have a cluster: c:2;" in a.bootstrap.waiting_for
     assert a.store.current is b.store.current is None
     c.start()
     await eventually(lambda: all(node.is_formed for node in (a, b, c)))
@@ -110,7 +110,7 @@ async def test_many_waiting_founders_ask_only_a_few_others() -> None:
     network.requests.clear()
     await pass_time(4)
     assert network.requests[FORMATION_ROUTE] < 4 * len(early) ** 2 * 0.7
-    assert all("1 of 30 nodes have not answered yet" in node.bootstrap.waiting_for for node in early)
+    assert all("may have a cluster: n29:2;" in node.bootstrap.waiting_for for node in early)
     late.start()
     await eventually(lambda: all(node.is_formed for node in nodes))
     assert len({node.store.cluster_id for node in nodes}) == 1
@@ -283,6 +283,7 @@ async def test_a_node_with_a_rebuilt_engine_creates_no_cluster() -> None:
     for node in (a, alone):
         assert node.store.current is None
         assert "must be copied from the cluster with id c-1" in node.bootstrap.waiting_for
+    assert "have lost their engines: a" in b.bootstrap.waiting_for
     await network.stop(a, b, c, alone)
 
 
@@ -433,7 +434,7 @@ async def test_an_invalid_founding_node_is_ignored() -> None:
 
     network.handlers["c:2"] = heavy
     await pass_time(5)
-    assert a.bootstrap.waiting_for.startswith("1 of 3 nodes have not answered yet (so far: b); ")
+    assert "may have a cluster: c:2; " in a.bootstrap.waiting_for
     network.handlers["c:2"] = answer
     await eventually(lambda: all(node.is_formed for node in (a, b, c)))
     await network.stop(a, b, c)
@@ -477,7 +478,7 @@ async def test_malformed_answers_are_ignored() -> None:
     network.handlers["b:2"] = network.handlers["c:2"] = malformed
     a.start()
     await pass_time(10)
-    assert "2 of 3 nodes have not answered yet" in a.bootstrap.waiting_for
+    assert "may have a cluster: b:2, c:2;" in a.bootstrap.waiting_for
     assert await a.bootstrap.fetch_topology("b:2") is None
     await network.stop(a)
 
@@ -576,18 +577,31 @@ async def test_empty_seeds_create_a_cluster_only_if_no_possible_member_has_one(h
     await network.stop(survivor, *seeds)
 
 
+@pytest.mark.parametrize("seeds", ["a", "ab", "abc"])
 @virtual_time
-async def test_new_nodes_do_not_stand_in_for_silent_seeds() -> None:
-    """The first seed has lost its disk, and the other two are down while two new nodes start with the same settings."""
+async def test_new_nodes_do_not_stand_in_for_members(seeds: str) -> None:
+    """The first seed has lost its disk, and its peers are cut off while two new nodes start with the same settings."""
     network = BootstrapNetwork()
-    nodes = [BootstrappingNode(network, name) for name in "ade"]
-    nodes[0].members = [Member(node.settings.node, 1, 1, 1, MemberState.ALIVE, 0) for node in nodes[1:]]
+    founders = [BootstrappingNode(network, name) for name in "abc"]
+    await asyncio.gather(*(node.start() for node in founders))
+    await founders[0].crash()
+    network.cut = lambda source, target: target in ("b:2", "c:2")
+    first, *new = nodes = [BootstrappingNode(network, name, seeds=addresses(seeds)) for name in "ade"]
+    first.settings = replace(first.settings, node=replace(first.settings.node, id="id-new"))
+    first.members = [Member(node.settings.node, 1, 1, 1, MemberState.ALIVE, 0) for node in new]
     for node in nodes:
         node.start()
-    await pass_time(60)
-    assert nodes[0].store.current is None
-    assert "may have a cluster: b:2, c:2" in nodes[0].bootstrap.waiting_for
-    await network.stop(*nodes)
+    await pass_time(20)
+    assert [node.store.current for node in nodes] == [None] * 3
+    assert ("add its members to --seeds" if seeds == "a" else "may have a cluster: b:2") in first.bootstrap.waiting_for
+    network.cut = lambda source, target: False
+    first.members.append(Member(founders[1].settings.node, 1, 1, 1, MemberState.ALIVE, 1))
+    await eventually(lambda: "another node, id-a, has the name a" in first.bootstrap.waiting_for)
+    await network.stop(*nodes, *founders[1:])
+
+
+def addresses(names: str) -> tuple[str, ...]:
+    return tuple(f"{name}:2" for name in names)
 
 
 async def restarted_with_seeds(network: BootstrapNetwork, *joining: str) -> BootstrappingNode:

@@ -37,7 +37,7 @@ async def test_an_error_is_logged_when_it_changes() -> None:
     await pass_time(30)
     assert len(reasons(a, "bootstrap_request_failed", "b:2")) == 1
     assert reasons(a, "bootstrap_request_failed", "c:2")[1:] == ["c:2 is a gRPC port"]
-    assert a.bootstrap.waiting_for.endswith("(so far: none); c:2 is a gRPC port")
+    assert a.bootstrap.waiting_for.endswith("b:2, c:2; c:2 is a gRPC port")
     c.start()
     await pass_time(5)
     assert "c:2" not in a.bootstrap.waiting_for
@@ -62,7 +62,7 @@ async def test_silent_seeds_are_not_said_to_have_no_cluster() -> None:
     node = BootstrappingNode(BootstrapNetwork(), "d", expect=0)
     node.start()
     await pass_time(2)
-    assert node.bootstrap.waiting_for.startswith("no seed has answered yet; a:2 ")
+    assert node.bootstrap.waiting_for.startswith("no valid answer yet from these seeds, which may have a cluster: a:2")
     await node.network.stop(node)
 
 
