@@ -35,7 +35,8 @@ def unknown_health_view(status: "ClusterStatus") -> OutputView:
 def health_text(status: "ClusterStatus") -> str:
     """The health and all problems on one line."""
     problems = "; ".join(problem.message for problem in status.problems)
-    replicas = "1 replica" if status.replication_factor == 1 else f"{status.replication_factor} replicas"
+    count = min(status.replication_factor, status.effective_replication_factor)  # a single server has only one
+    replicas = "1 replica" if count == 1 else f"{count} replicas"
     return f"{HEALTH_STYLES[status.health][0]}: {problems or f'every partition has a leader and {replicas}'}"
 
 

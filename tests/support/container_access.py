@@ -49,7 +49,6 @@ def container_in(folder: Path, arguments: Sequence[str], variables: Mapping[str,
         "RINGHOLD_CONFIG": str(MANIFESTS / "image.toml"),
         "RINGHOLD_DATA_DIR": f"{folder}/data",
         "RINGHOLD_PARTITIONS": "1",
-        "RINGHOLD_REPLICATION_FACTOR": "1",
         "RINGHOLD_TOKEN": "" if "RINGHOLD_TOKEN_FILE" in variables else token,
     }
     return Container(

@@ -37,8 +37,9 @@ def show_health(
     """Check whether the cluster is healthy.
 
     Prints the health and its reasons on one line. Exit code 0 (`HEALTHY`) means that every partition has a leader and
-    the configured number of working replicas, which vote, have a working disk and have caught up. This includes running
-    moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED`, `INDEX_FAILED` and `CLOCK_SKEW`.
+    the configured number of working replicas, which vote, have a working disk and have caught up. A single server
+    without seeds needs only its own. This includes running moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED`,
+    `INDEX_FAILED`, `SINGLE_COPY` and `CLOCK_SKEW`.
 
     Exit code 1 (`DEGRADED`) means that all keys can be read and written, but the cluster tolerates fewer failures than
     configured, a restore is unfinished, or a table of outcomes is so full that writes may fail.

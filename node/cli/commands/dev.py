@@ -46,9 +46,8 @@ def dev(
     stderr, and so does the address of the console; each line starts with the name of its node. There is no time limit
     for the start: slow nodes are reported every 15 seconds.
 
-    The nodes are named node-1, node-2 and so on, and use all settings in the environment except TLS. With one or two
-    nodes, the replication factor equals the number of nodes. If you reuse a `--data-dir`, start the same number of
-    nodes.
+    The nodes are named node-1, node-2 and so on, and use all settings in the environment except TLS. With two nodes,
+    the replication factor is 2. If you reuse a `--data-dir`, start the same number of nodes.
 
     Ctrl-C or SIGTERM stops all nodes, and a second signal kills them. If one node exits, the others keep running.
     """
@@ -68,8 +67,8 @@ async def run_dev(nodes: "Sequence[LocalNode]") -> int:
     from ...config import REPLICATION_FACTOR_DEFAULT
     from ..processes import NodeProcesses, finishes_before, stop_on_signals
 
-    # With fewer nodes than replicas, a cluster is never healthy.
-    is_small = len(nodes) < REPLICATION_FACTOR_DEFAULT and "RINGHOLD_REPLICATION_FACTOR" not in os.environ
+    # With fewer nodes than replicas, a cluster is never healthy, unless it is a single node.
+    is_small = 1 < len(nodes) < REPLICATION_FACTOR_DEFAULT and "RINGHOLD_REPLICATION_FACTOR" not in os.environ
     arguments = ["--replication-factor", str(len(nodes))] if is_small else []
     cluster = NodeProcesses(nodes=nodes, report=(report := line_reporter()), arguments=arguments)
     stop = stop_on_signals(cluster)

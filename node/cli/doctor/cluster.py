@@ -27,6 +27,9 @@ COUNT_AGE_S_MAX = 600
 NAMED_SHARE_MIN = 0.1
 """A hash tag is named if it has at least this fraction of its partition's bytes."""
 
+NOTED_PROBLEMS = {"CLOCK_SKEW": "clocks", "SINGLE_COPY": "replicas"}
+"""The check that reports each of these reasons. They are no warnings: a mere upgrade must not change the exit code."""
+
 CONNECTING_S = 3.0
 """How long the other nodes get to connect to one that has just started. They try at least once a second."""
 
@@ -68,7 +71,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     yield from check_health(status)
     yield check_versions(status, [each for each in nodes if each.reachable])
     yield from check_access(status)
-    yield from check_clocks(status)
+    yield from check_noted_problems(status)
     yield from check_healing(status)
     yield from check_tokens(status)
     yield from check_backups(status, time.time())
@@ -151,7 +154,7 @@ def status_after_pause(options: ClientOptions) -> ClusterStatus:
 
 
 def check_health(status: ClusterStatus) -> Iterator[Finding]:
-    problems = [problem for problem in status.problems if problem.reason != "CLOCK_SKEW"]
+    problems = [problem for problem in status.problems if problem.reason not in NOTED_PROBLEMS]
     if not problems:
         yield Finding("ok", "health", "every partition has a leader and all its replicas")
     for problem in problems:
@@ -165,11 +168,10 @@ def check_access(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding("ok", "access", open_nodes_text(names), CLOSING_ADVICE)
 
 
-def check_clocks(status: ClusterStatus) -> Iterator[Finding]:
-    """Report a clock skew. That is no warning, because a mere upgrade must not change the exit code."""
+def check_noted_problems(status: ClusterStatus) -> Iterator[Finding]:
     for problem in status.problems:
-        if problem.reason == "CLOCK_SKEW":
-            yield Finding("ok", "clocks", problem.message, HEALTH_ADVICE[problem.reason])
+        if check := NOTED_PROBLEMS.get(problem.reason):
+            yield Finding("ok", check, problem.message, HEALTH_ADVICE[problem.reason])
 
 
 def check_healing(status: ClusterStatus) -> Iterator[Finding]:

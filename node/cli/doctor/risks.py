@@ -106,7 +106,7 @@ def check_hosts(status: ClusterStatus, topology: ClusterTopology) -> Iterator[Fi
     host_of = {node.name: (node.zone, node.host) for node in members_of(topology)}
     hosts = set(host_of.values())
     needed = needed_domains(voters_of_groups(status, topology), host_of)
-    if len(hosts) < 2 or not needed or has_problem(status, "TOO_FEW_HOSTS"):
+    if len(hosts) < 2 or not needed or has_problem(status, "TOO_FEW_HOSTS") or has_problem(status, "SINGLE_COPY"):
         return
     advice = "To survive the loss of a machine, use at least three, each with a similar number of nodes."
     if topology.replication_factor < TOLERANT_REPLICAS_MIN:

@@ -34,6 +34,15 @@ def nodes_elsewhere(topology: Topology, node_id: str, name: str) -> list[NodeRec
     return [node for node in members if first_process_name(node.name) not in own_names]
 
 
+def expected_replicas(topology: Topology, *, is_standalone: bool) -> int:
+    """The replicas of a healthy partition. A standalone machine is meant to be alone, so it lacks none of other ones.
+
+    Its replication factor takes effect when it gets seeds, and other machines join.
+    """
+    members = sum(node.state is not NodeState.REMOVED for node in topology.nodes)
+    return min(topology.replication_factor, members) if is_standalone else topology.replication_factor
+
+
 def seeds_advice(others: Iterable[NodeDescriptor | NodeRecord]) -> str:
     """The settings with which a standalone node can share a cluster with these nodes."""
     first_processes_first = sorted(others, key=lambda node: (node.name != first_process_name(node.name), node.name))

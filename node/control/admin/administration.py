@@ -48,6 +48,7 @@ class Administration:
             description_collector=descriptions,
             placement_collector=rebalancing.placement_collector,
             clock=clock,
+            is_standalone=settings.is_standalone,
         )
         self.activity_log = ActivityLog(node_name=settings.node.name, clock=clock, log=context.log)
         self.activity = ActivityCollector(

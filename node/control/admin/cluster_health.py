@@ -24,6 +24,7 @@ from ringhold.ring.node import first_process_name
 from ringhold.ring.placement import ELIGIBLE_STATES
 from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition
 
+from ...cluster.membership.standalone import expected_replicas
 from ...cluster.replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from ...cluster.scrub.differences import difference_text
 from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
@@ -83,6 +84,7 @@ class ClusterReport:
     missing_space: Mapping[str, int] = field(default_factory=dict)
     """By node id, the bytes that moves to it wait for."""
     joint_halves: Mapping[int, Sequence[Sequence[str]]] = field(default_factory=dict)
+    is_standalone: bool = False
 
     @cached_property
     def unhealthy(self) -> frozenset[tuple[str, int]]:
@@ -463,12 +465,13 @@ def slow_disk_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def replica_problems(report: ClusterReport) -> Iterator[Problem]:
-    wanted = report.topology.replication_factor
+    wanted = expected_replicas(report.topology, is_standalone=report.is_standalone)
     short = [(number, count) for number, count in sorted(report.working_replicas.items()) if number < wanted]
     if short:
         each = (f"{count_text(count, 'partition has', 'partitions have')} {number}" for number, count in short)
         yield DEGRADED, "UNDER_REPLICATED", f"{', '.join(each)} of {wanted} replicas"
-    yield from missing_nodes(report.topology)
+    yield from missing_nodes(report.topology, wanted)
+    yield from unused_machines(report.topology)
     yield from missing_hosts(report.topology)
     rebuilding = report.rebuilding
     names = [f"{node.name} ({rebuilding[node.id]})" for node in report.topology.nodes if rebuilding[node.id]]
@@ -608,9 +611,8 @@ def abandoned_snapshot_problems(report: ClusterReport) -> Iterator[Problem]:
         yield HEALTHY, "INSTANT_ABANDONED", f"{have} abandoned a snapshot, which takes space for up to {left_s} s more"
 
 
-def missing_nodes(topology: Topology) -> Iterator[Problem]:
-    """The problem that there are fewer eligible nodes than the replication factor requires."""
-    wanted = topology.replication_factor
+def missing_nodes(topology: Topology, wanted: int) -> Iterator[Problem]:
+    """The problem that there are fewer eligible nodes than the `wanted` number of replicas."""
     eligible = [node for node in topology.nodes if node.state in ELIGIBLE_STATES and not node.cordoned]
     if len(eligible) >= wanted or all(len(targets) == wanted for targets in topology.targets):
         return
@@ -618,8 +620,16 @@ def missing_nodes(topology: Topology) -> Iterator[Problem]:
     suffix = f"; cordoned: {listed(cordoned)}" if cordoned else ""
     if risk := RISKS.get(planned_copies(topology)):
         suffix += f"; {risk}"
-    can = count_text(len(eligible), "node can", "nodes can")
-    yield DEGRADED, "TOO_FEW_NODES", f"the replication factor is {wanted}, but only {can} hold replicas{suffix}"
+    factor, can = topology.replication_factor, count_text(len(eligible), "node can", "nodes can")
+    yield DEGRADED, "TOO_FEW_NODES", f"the replication factor is {factor}, but only {can} hold replicas{suffix}"
+
+
+def unused_machines(topology: Topology) -> Iterator[Problem]:
+    """The problem that a cluster keeps one copy on several machines. It stays healthy, because that may be intended."""
+    eligible = (node for node in topology.nodes if node.state in ELIGIBLE_STATES and not node.cordoned)
+    machines = len({first_process_name(node.name) for node in eligible})
+    if topology.replication_factor == 1 < machines:
+        yield HEALTHY, "SINGLE_COPY", f"the replication factor is 1, although there are {machines} machines; {RISKS[1]}"
 
 
 def planned_copies(topology: Topology) -> int:

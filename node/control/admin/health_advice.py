@@ -28,6 +28,7 @@ HEALTH_ADVICE = {
     "REBUILDING": f"Wait, and stop no other node. If partitions stay without a leader, see {LOST_DISKS_PAGE}.",
     "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
     "TOO_FEW_NODES": "Add or uncordon nodes. If you want fewer copies, run `ringhold cluster set rf=N`.",
+    "SINGLE_COPY": "Run `ringhold cluster set rf=3`. With only two machines, add a third first.",
     "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
     "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",
     "LINK_SLOW": "Give the node more bandwidth, or decommission it.",

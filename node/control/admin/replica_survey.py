@@ -12,6 +12,7 @@ from ringhold.ring.topology import SYSTEM_GROUP, Topology
 from ...base.runtime.clock import Clock
 from ...base.runtime.event_loop import next_iteration
 from ...base.runtime.slices import ITEM_WORK, Slice
+from ...cluster.membership.standalone import expected_replicas
 from ...cluster.replication.pending import PendingCommand
 from ...cluster.replication.replication import Replication
 from ...state.raft.replica import Replica
@@ -28,11 +29,14 @@ class ReplicaSurvey:
     lag_entries: Counter[str] = field(default_factory=Counter)
 
 
-async def survey_replicas(topology: Topology, replication: Replication, node_id: str, clock: Clock) -> ReplicaSurvey:
+async def survey_replicas(
+    topology: Topology, replication: Replication, node_id: str, clock: Clock, *, is_standalone: bool = False
+) -> ReplicaSurvey:
     """Judge all partitions. A node that is starting or cut off reaches no other replica, and counts accordingly."""
     survey = ReplicaSurvey()
     peers = {node.id for node in topology.nodes if node.id != node_id and replication.liveness.is_peer_alive(node.id)}
     peers = {peer for peer in peers if not replication.liveness.was_peer_stalled(peer)}
+    wanted = expected_replicas(topology, is_standalone=is_standalone)
     is_moving = not topology.is_settled
     slice_ = Slice()
     for group in topology.groups:
@@ -52,7 +56,7 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
             working = sum(node in peers or (node == node_id and is_moving) for node in targets)
             has_leader = working > len(targets) // 2
         survey.leaderless += not has_leader
-        survey.under_replicated += working < topology.replication_factor
+        survey.under_replicated += working < wanted
     return survey
 
 

@@ -113,8 +113,10 @@ class ClusterStatusCollector:
         description_collector: DescriptionCollector,
         placement_collector: PlacementCollector,
         clock: Clock,
+        is_standalone: bool = False,
     ) -> None:
         self._node_id = node_id
+        self._is_standalone = is_standalone
         self._store = topology_store
         self._leader_cache = leader_cache
         self._is_reachable = is_reachable
@@ -225,7 +227,9 @@ class ClusterStatusCollector:
             await self._clock.sleep(ELECTION_GRACE_S)
             descriptions |= await self._descriptions.collect(topology, LEADER_REFRESH_S_MAX, deadline)
             led |= groups_with_leader(descriptions)
-        return ClusterReport(topology, descriptions, led, self._members_by_id(), voters)
+        return ClusterReport(
+            topology, descriptions, led, self._members_by_id(), voters, is_standalone=self._is_standalone
+        )
 
     def _members_by_id(self) -> dict[str, Member]:
         return {member.node.id: member for member in self._members()}

@@ -83,7 +83,13 @@ class NodeCollector:
         """Yield all metrics, and let other tasks run between the sections (P8)."""
         node, survey = self._node, ReplicaSurvey()
         if (topology := node.topology_store.current) is not None:
-            survey = await survey_replicas(topology, node.replication, node.settings.node.id, self._clock)
+            survey = await survey_replicas(
+                topology,
+                node.replication,
+                node.settings.node.id,
+                self._clock,
+                is_standalone=node.settings.is_standalone,
+            )
         described = node.describe()
         sections = (
             (self._requests(), self._load(), self._durations(), self._release(), self._backups(described)),

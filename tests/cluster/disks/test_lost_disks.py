@@ -259,7 +259,6 @@ def test_a_staging_copy_is_a_cluster_of_its_own(history_of: Histories, tmp_path:
         operator.must_run(printed("ringhold recover", paths, page), "--yes")
         staging.start()
         staging.wait_until_ready()
-        operator.must_run(["ringhold", "cluster", "set", "rf=1"], *endpoints([staging]))
         operator.wait_until_healthy()
         assert records_in([staging]) == records_of(STAGES_ON[OLD])
         assert records_in(nodes) == records_of(len(STAGES))

@@ -17,7 +17,15 @@ import pytest
 from simulation.checkers.history import History
 from support.load import PAUSE_S, running_load
 from support.lost_disks import NO_BALLAST, stop
-from support.nodes import READY_TIMEOUT_S, NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
+from support.nodes import (
+    READY_TIMEOUT_S,
+    NodeProcess,
+    metrics_of,
+    node_processes,
+    run_ringhold,
+    running_nodes,
+    wait_until,
+)
 from support.ports import are_free, free_ports
 from support.releases import RELEASE_0_11
 
@@ -101,6 +109,9 @@ def grow(folder: Path, first_start: str) -> GrownCluster:
         Client.local(first.data_dir).close()
     with running_nodes([first]), Client(first.grpc, timeout=60) as client:
         client.set("balance", "100")
+        if first.release is None:
+            wait_for_members(client, processes)
+            assert re.search(r"^ringhold_partitions_under_replicated\S* 0(\.0)?$", metrics_of(first), re.MULTILINE)
         stop([first], signal.SIGINT)
     shutil.copytree(first.data_dir, folder / "alone", ignore=NO_BALLAST)
     with started(*nodes), Client([node.grpc for node in nodes], timeout=60) as client:
@@ -112,6 +123,7 @@ def grow(folder: Path, first_start: str) -> GrownCluster:
             follow_advice(first, first.output)
             first.start()
         wait_for_members(client, processes + 2)
+        assert client.admin.status().effective_replication_factor == 3
         client.set("balance", "200")
         if first.release is not None:
             roll_to_this_release(nodes, client)
@@ -233,6 +245,8 @@ def test_the_last_node_of_a_shrunken_cluster_says_how_it_serves_alone(grown, tmp
             with pytest.raises(ChangeRefused, match=f"`ringhold cluster set rf={copies}`"):
                 client.admin.decommission(node.name)
             client.admin.set_replication_factor(copies)
+            if copies == 1:
+                wait_until(lambda: "SINGLE_COPY" in str(client.admin.status().problems), "the single copy is reported")
             said = run_ringhold("node", "decommission", node.name, "--wait", "--endpoints", first.grpc)
             assert said.returncode == 0, said.stderr
             assert ("without --seeds" in " ".join((said.stdout + said.stderr).split())) == (copies == 1)
@@ -256,17 +270,17 @@ class DevNode(NodeProcess):
 @pytest.mark.exhaustive
 def test_a_single_dev_node_grows_with_the_variable_that_it_names(tmp_path: Path) -> None:
     """With it, the node founds nothing after the loss of its directory."""
-    port, other_port = free_ports(4)[::2]
+    port, *other_ports = free_ports(6)[::2]
     first = DevNode("node-1", f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}", tmp_path / "node-1")
     first.environment = {"RINGHOLD_PARTITIONS": "2"}
-    joiner = machine(tmp_path, "b", other_port, "--seeds", first.http)
-    with started(first, joiner), Client(first.grpc, timeout=60) as client:
+    joiners = [machine(tmp_path, name, at, "--seeds", first.http) for name, at in zip("bc", other_ports, strict=True)]
+    with started(first, *joiners), Client(first.grpc, timeout=60) as client:
         wait_for_log(first, "node-1 admits no other nodes")
         assert first.terminate() == 0
         first.environment = {"RINGHOLD_SEEDS": ADVICE.findall(first.output)[-1].split()[1]}
         first.start()
-        joiner.wait_until_ready()
-        wait_for_members(client, 2)
+        wait_for_members(client, 3)
+        assert client.admin.status().effective_replication_factor == 3
         assert first.terminate() == 0
     shutil.rmtree(first.data_dir)
     first.log.unlink()

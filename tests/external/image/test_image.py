@@ -166,16 +166,6 @@ def test_guide_for_development(host: DockerHost) -> None:
         assert host.remote.run("curl", f"http://{HOST}:{port}").returncode == CURL_CANNOT_CONNECT
 
 
-def test_guide_for_an_existing_volume(host: DockerHost) -> None:
-    """A container that was started with the default replication factor becomes healthy by the guide's command."""
-    run, wait, _ = commands_of("Start a development node")
-    host.enter(run.replace("-e RINGHOLD_REPLICATION_FACTOR=1", ""))
-    wait_until(lambda: is_ready(host.containers["dev"]), "the node serves")
-    assert "degraded" in host.enter("ringhold status")
-    host.enter("ringhold cluster set rf=1")
-    host.enter(wait)
-
-
 def test_guide_for_compose(host: DockerHost) -> None:
     """The host can use each node's port, and the records survive `docker compose down`."""
     *start, down = commands_of("Docker Compose")

@@ -98,7 +98,7 @@ def lost_replica(scenario: Scenario) -> None:
 
 
 def too_few_nodes(scenario: Scenario) -> None:
-    """A single node has a replication factor of three, as after a scale-down. All replicas that exist are working."""
+    """Two nodes have a replication factor of three. All replicas that exist are working."""
     scenario.client.admin.set_replication_factor(3)
     scenario.work_until("RingholdUnderReplicated")
     scenario.client.admin.set_replication_factor(1)
@@ -206,7 +206,8 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
     for course in (too_few_nodes, paused_archiver, paused_standby):
         job = course.__name__
         courses[job] = course
-        clusters[job] = node_processes(folder / job, 1, ["--partitions", "2", "--replication-factor", "1"])
+        count = 2 if course is too_few_nodes else 1
+        clusters[job] = node_processes(folder / job, count, ["--partitions", "2", "--replication-factor", "1"])
     backups = backup.BackupDestination(tmp_path_factory.mktemp("backups"))
     with ExitStack() as stack:
         for nodes in clusters.values():

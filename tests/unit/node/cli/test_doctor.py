@@ -12,7 +12,7 @@ from support.ports import free_ports
 
 from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, NodeStatus, UnreachableNode
 from ringhold.api.errors import Reason, Unavailable
-from ringhold.node.cli.doctor.cluster import check_access, check_clocks, check_health, check_links, judge_engine
+from ringhold.node.cli.doctor.cluster import check_access, check_health, check_links, check_noted_problems, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
 from ringhold.node.state.datadir.directory import DataDirectory
 
@@ -171,11 +171,12 @@ def test_a_missing_connection_is_reported_if_the_second_status_fails() -> None:
     assert (link.node, link.message) == ("a", "it has no connection to b at b:1")
 
 
-def test_a_clock_skew_is_named_and_leaves_the_exit_code() -> None:
-    status = ClusterStatus("", "", 0, (), (), health="HEALTHY", problems=(HealthProblem("CLOCK_SKEW", "a is ahead"),))
-    health, clocks = *check_health(status), *check_clocks(status)
-    assert (health.level, clocks.level, clocks.message) == ("ok", "ok", "a is ahead")
-    assert "NTP" in clocks.advice
+@pytest.mark.parametrize(("reason", "advice"), [("CLOCK_SKEW", "NTP"), ("SINGLE_COPY", "rf=3")])
+def test_a_noted_problem_is_named_and_leaves_the_exit_code(reason: str, advice: str) -> None:
+    status = ClusterStatus("", "", 0, (), (), health="HEALTHY", problems=(HealthProblem(reason, "the cause"),))
+    health, noted = *check_health(status), *check_noted_problems(status)
+    assert (health.level, noted.level, noted.message) == ("ok", "ok", "the cause")
+    assert advice in noted.advice
 
 
 @pytest.mark.parametrize(

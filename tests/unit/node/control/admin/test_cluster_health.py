@@ -333,6 +333,31 @@ def test_too_few_copies_are_named_unless_they_are_wanted(nodes: str, risk: str) 
     assert judge_health(report_of(Case(HEALTHY, topology=topology(nodes, wanted=len(nodes)))))[1] == []
 
 
+@pytest.mark.parametrize(
+    ("nodes", "wanted", "is_standalone", "down", "reasons"),
+    [
+        ("a", 3, True, "", ""),
+        ("a", 1, True, "", ""),
+        ("a", 3, False, "", "UNDER_REPLICATED TOO_FEW_NODES"),
+        ("a", 1, False, "", ""),
+        ("a a~2", 1, True, "", ""),
+        ("a a~2", 3, True, "", "TOO_FEW_HOSTS"),
+        ("a a~2 a~3", 5, True, "a~3", "NODE_DOWN UNDER_REPLICATED TOO_FEW_HOSTS"),
+        ("a b", 1, False, "", "SINGLE_COPY"),
+        ("a b c", 1, False, "", "SINGLE_COPY"),
+        ("a b c", 2, False, "", ""),
+    ],
+)
+def test_who_may_have_one_copy(nodes: str, wanted: int, is_standalone: bool, down: str, reasons: str) -> None:
+    """A machine without seeds lacks no other one. Several machines with one copy are healthy, but say so."""
+    records = [replace(node_record(name[0]), id=name, name=name, host=name[0]) for name in nodes.split()]
+    report = report_of(Case(HEALTHY, topology=initial_topology("c", "c1", PARTITIONS, wanted, records)))
+    descriptions = {node: each for node, each in report.descriptions.items() if node != down}
+    health, problems = judge_health(replace(report, descriptions=descriptions, is_standalone=is_standalone))
+    assert {each.reason for each in problems} == set(reasons.split())
+    assert (health == cluster_pb2.CLUSTER_HEALTH_HEALTHY) == ("UNDER_REPLICATED" not in reasons)
+
+
 @pytest.mark.parametrize(("blockers", "reason"), [({}, "CATCHING_UP"), ({"b": "disk full"}, "DISK_FULL")])
 def test_the_verdict_of_a_leader_counts(blockers: dict[str, str], reason: str) -> None:
     """Even if the follower says nothing about its own lag."""
