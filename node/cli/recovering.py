@@ -19,23 +19,32 @@ from ...api.bulk.record_fields import ExportPage
 from ...api.cli.options import open_input
 from ...api.views.errors import CommandFailed, UsageError
 from ...api.views.output import console, stacked, styled
+from ...core.host.durability import sync_directory
 from ...ring.changes import eligible_machines
 from ...ring.plans import sole_member_advice
 from ...ring.topology import group_of_partition
 from ..control.quorum_recovery.application import apply_plan, is_plan_pending
 from ..control.quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
-from ..control.quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node
+from ..control.quorum_recovery.inspection import (
+    StoppedNode,
+    UnusableDirectory,
+    inspect_node,
+    locked_directory,
+    open_stopped_node,
+)
 from ..control.quorum_recovery.kept_engines import unused_engine_warning
 from ..control.quorum_recovery.planning import RecoveryRefused, plan_recovery
 from ..control.quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ..control.quorum_recovery.reports import NodeReport
 from ..control.quorum_recovery.salvage import is_whole, salvaged_records
 from ..control.quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
+from ..state.datadir.directory import read_identity
 from ..state.datadir.ownership import check_user, preserving_access
-from ..state.datadir.process_directories import member_directories
+from ..state.datadir.process_directories import further_nodes, member_directories, process_directory
 from ..state.storage.directory_lock import DataDirectoryError
 from ..state.storage.engine import EngineFailed
 from ..state.storage.keyspace import Kind, kind_range
+from ..state.storage.synced_position import POSITION_FILE
 
 STYLES = {
     GroupVerdict.INTACT: "green",
@@ -55,13 +64,37 @@ def locked_nodes(
     """
     if len({directory.resolve() for directory in directories}) < len(directories):
         raise UsageError("a data directory is given twice")
+    with reporting_failures(), access(directories), ExitStack() as stack:
+        yield [stack.enter_context(open_stopped_node(directory)) for directory in directories]
+
+
+@contextmanager
+def reporting_failures() -> Iterator[None]:
     try:
-        with access(directories), ExitStack() as stack:
-            yield [stack.enter_context(open_stopped_node(directory)) for directory in directories]
+        yield
     except (UnusableDirectory, DataDirectoryError, EngineFailed, RecoveryRefused) as error:
         raise CommandFailed(str(error)) from error
     except OSError as error:
         raise CommandFailed(f"can't open {error.filename or 'a data directory'}: {error.strerror}") from error
+
+
+def mark_restored(data_dir: Path) -> None:
+    """Delete the position file of each process, so that its engine counts as incomplete. Raises CommandFailed.
+
+    That includes nodes in no cluster, which may have joined one after the snapshot. No engine is opened, so a damaged
+    one is no obstacle.
+    """
+    with reporting_failures(), preserving_access([data_dir]), ExitStack() as stack:
+        further = [process_directory(data_dir, number) for number in further_nodes(data_dir)]
+        paths = further if further and read_identity(data_dir) is None else [data_dir, *further]
+        directories = [stack.enter_context(locked_directory(path)) for path in paths]
+        for directory in directories:
+            identity, position = directory.identity(), directory.path / POSITION_FILE
+            assert identity is not None, "only the directory of a node is locked"
+            state = "is now marked" if position.exists() else "was already marked"
+            position.unlink(missing_ok=True)
+            sync_directory(directory.path)
+            typer.echo(f"{directory.path} (node {identity.name}, cluster {identity.cluster}) {state} as restored")
 
 
 def with_further_processes(data_dirs: Sequence[Path]) -> list[Path]:

@@ -206,7 +206,7 @@ class Operator:
         self.must_run(printed("ringhold backup create", self._backups), *endpoints(self.nodes))
 
     def mark_restored(self, node: NodeProcess) -> None:
-        subprocess.run(printed("find ", {"/var/lib/ringhold": str(node.data_dir)}), check=True)
+        self.must_run(printed("ringhold recover mark", {"/var/lib/ringhold": str(node.data_dir)}))
 
     def rebuild(self, affected: Sequence[NodeProcess]) -> None:
         for node in affected:

@@ -90,6 +90,18 @@ def recover(
     typer.echo("Recovery complete. Start these nodes again.")
 
 
+@recovery.subcommand("mark", "ringhold recover mark --data-dir /var/lib/ringhold")
+def mark_directory(data_dir: OneDirectory) -> None:
+    """Mark a data directory as restored from a snapshot or a copy.
+
+    Run it before the node starts. The node then never votes with this data, which may lack acknowledged writes, but
+    `recover` can still use it. Marks and names the directories of all processes. It is safe to run it again.
+    """
+    from ..recovering import mark_restored
+
+    mark_restored(data_dir)
+
+
 @recovery.subcommand("inspect", "ringhold recover inspect --data-dir /var/lib/ringhold > a.json")
 def inspect_directory(data_dir: OneDirectory) -> None:
     """Print a report about a stopped node, as input for `plan`.

@@ -9,20 +9,19 @@ from ringhold.gossip.core.member import Member, MemberState
 from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
 from ...state.own_records.reported_positions import ReportedPosition
 from ...state.own_records.starts import ProcessIncarnation
-from ...state.storage.synced_position import POSITION_FILE
 
 OLD_DISK_HELP = (
     "The data directory is a copy or an old state of the disk, perhaps a restored backup, or a copy of it has run in "
     "its place. Restarts do not change that. Delete no data: first find out which directory has the current data. If "
     "it is this one, stop all copies and see: ringhold recover trust --data-dir DIR --generation {generation}. If the "
-    "node runs on another directory, leave this one stopped. Otherwise mark the directory as outdated by deleting its "
-    f"file '{POSITION_FILE}'. If a majority of every partition's replicas is on other nodes with current data, start "
-    "the node again, and it copies theirs. If not, as with fewer than three replicas, run ringhold recover. See "
+    "node runs on another directory, leave this one stopped. Otherwise run: ringhold recover mark --data-dir DIR. If a "
+    "majority of every partition's replicas is on other nodes with current data, then start the node again, and it "
+    "copies theirs. If not, as with fewer than three replicas, run ringhold recover. See "
     f"{LOST_DISKS_PAGE}"
 )
 """The advice for an outdated disk. It destroys nothing: the others may know the original or a copy.
 
-Without its position file, an engine counts as lost. Unlike one that is moved out, it still tells the node where its
+A marked engine counts as lost. Unlike one that is moved out, it still tells the node where its
 peers are and whether it has the only replica of a group, and `ringhold recover` can use it.
 """
 

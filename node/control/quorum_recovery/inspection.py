@@ -57,6 +57,13 @@ class StoppedNode:
 @contextmanager
 def open_stopped_node(path: Path) -> Iterator[StoppedNode]:
     """Lock the data directory and open its engine while the block runs. Raises UnusableDirectory."""
+    with locked_directory(path) as directory, _open_engine(directory) as node:
+        yield node
+
+
+@contextmanager
+def locked_directory(path: Path) -> Iterator[DataDirectory]:
+    """Lock the directory of a stopped node while the block runs, and create none. Raises UnusableDirectory."""
     if belongs_to_dev(path):
         nodes = ", ".join(map(str, dev_nodes(path)))
         raise UnusableDirectory(
@@ -71,8 +78,7 @@ def open_stopped_node(path: Path) -> Iterator[StoppedNode]:
     except DataDirectoryError as error:
         raise UnusableDirectory(str(error)) from error
     try:
-        with _open_engine(directory) as node:
-            yield node
+        yield directory
     except (EngineFailed, EngineUnavailable, DataDirectoryError) as error:
         raise UnusableDirectory(f"{path}: {error}") from error
     finally:

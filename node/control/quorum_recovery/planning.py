@@ -19,7 +19,6 @@ from ringhold.ring.topology import (
 )
 
 from ...state.raft.configuration import Configuration, ReplicaDescriptor
-from ...state.storage.synced_position import POSITION_FILE
 from .modes import plan_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import NO_MEMBERS, NodeReport, ReplicaHealth, ReplicaReport
@@ -137,7 +136,7 @@ def _check_recovery_is_needed(groups: Sequence[GroupPlan], *, are_nodes_lost: bo
     if not losses:
         raise RecoveryRefused(
             "no recovery is needed: a majority of every group survives. Start the nodes. But if a directory was "
-            f"restored from a snapshot, first delete its file {POSITION_FILE}, and repeat the command"
+            "restored from a snapshot, first run `ringhold recover mark --data-dir DIR`, and repeat the command"
         )
     if losses == {GroupVerdict.LOST} and not are_nodes_lost and not restart_empty:
         names = ", ".join(group.name for group in groups if group.verdict is GroupVerdict.LOST)

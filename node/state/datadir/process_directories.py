@@ -27,6 +27,11 @@ def further_members(data_dir: Path) -> dict[int, Identity]:
 
     Raises DataDirectoryError.
     """
+    return {number: each for number, each in further_nodes(data_dir).items() if each.cluster_id and not each.left}
+
+
+def further_nodes(data_dir: Path) -> dict[int, Identity]:
+    """Like `further_members`, but also the nodes that are in no cluster."""
     try:
         names = [DIRECTORY_NAME.fullmatch(path.name) for path in data_dir.iterdir()]
     except FileNotFoundError, NotADirectoryError:  # whoever opens the directory reports that
@@ -36,7 +41,7 @@ def further_members(data_dir: Path) -> dict[int, Identity]:
     numbers = sorted(int(name[1]) for name in names if name)
     directories = {number: process_directory(data_dir, number) for number in numbers}
     identities = {number: read_identity(directory) for number, directory in directories.items() if directory.is_dir()}
-    return {number: each for number, each in identities.items() if each and each.cluster_id and not each.left}
+    return {number: each for number, each in identities.items() if each}
 
 
 def member_directories(data_dir: Path) -> Sequence[Path]:

@@ -157,8 +157,8 @@ def test_the_advice_for_an_unmarked_image_leads_back(history_of: Histories, tmp_
         for node in nodes:
             node.start()
         assert nodes[0].wait() == 1
-        (mark,) = re.findall(r"deleting its file '(.*?)'.*lost-disks.md", nodes[0].output.splitlines()[-1])
-        (nodes[0].data_dir / mark).unlink()
+        (mark,) = re.findall(r"run: (ringhold recover mark .*?)\. .*lost-disks.md", nodes[0].output.splitlines()[-1])
+        operator.must_run(mark.replace("DIR", str(nodes[0].data_dir)).split())
         if shape.replicas == 3:
             nodes[0].start()  # with its previous settings, as the message says
         operator.follow_runbook(nodes[:1])
@@ -255,8 +255,9 @@ def test_a_staging_copy_is_a_cluster_of_its_own(history_of: Histories, tmp_path:
     shutil.copytree(history.folder / "image" / "c", staging.data_dir)
     paths, page = {"/mnt/staging": str(staging.data_dir)}, RUNBOOK.with_name("backup.md")
     with running_nodes(nodes), operating([staging], USUAL) as operator:
-        subprocess.run(printed("find ", paths, page), check=True)
-        operator.must_run(printed("ringhold recover", paths, page), "--yes")
+        operator.must_run(printed("ringhold recover mark", paths, page))
+        subprocess.run(printed("rm ", paths, page), check=True)
+        operator.must_run(printed("ringhold recover --unsafe", paths, page), "--yes")
         staging.start()
         staging.wait_until_ready()
         operator.wait_until_healthy()

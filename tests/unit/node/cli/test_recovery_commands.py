@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -183,9 +183,40 @@ def test_trust_needs_a_confirmation_and_a_complete_engine(ringhold: Ringhold, su
     assert generation() == before
     assert ringhold(*command, "40", "--unsafe").code == 0
     assert generation() == 41
-    (survivor / "synced-position").unlink()
+    assert ringhold("mark", "--data-dir", str(survivor)).code == 0
     assert "has lost data" in ringhold(*command, "50", "--unsafe").err
     assert generation() == 41
+
+
+def test_mark_names_every_process_that_it_marks(ringhold: Ringhold, survivor: Path) -> None:
+    """Also one with a damaged engine, and one that had joined no cluster when the snapshot was taken."""
+    second = make_node(survivor / "process-2", "sqlite", "b")
+    shutil.rmtree(second / "engine")
+    with closing(DataDirectory(survivor / "process-3")) as third:
+        third.open_identity(name="name-c", cluster="c", engine="sqlite")
+    shutil.copy(second / "synced-position", third.path)
+    nodes = {"a": survivor, "b": second, "c": third.path}
+    for state in ("is now marked", "was already marked"):
+        lines = [f"{path} (node name-{node}, cluster c) {state} as restored\n" for node, path in nodes.items()]
+        assert ringhold("mark", "--data-dir", str(survivor)) == Ended(0, "".join(lines), "")
+        assert not list(survivor.rglob("synced-position"))
+    (survivor / "identity.json").unlink()
+    assert ringhold("mark", "--data-dir", str(survivor)) == Ended(0, "".join(lines[1:]), "")
+
+
+@pytest.mark.parametrize("place", ["missing", ".", "a/engine", "a/identity.json"])
+def test_mark_fails_in_a_wrong_place(ringhold: Ringhold, survivor: Path, place: str) -> None:
+    before = sorted(survivor.parent.rglob("*"))
+    ended = ringhold("mark", "--data-dir", str(survivor.parent / place))
+    assert (ended.code, ended.out, sorted(survivor.parent.rglob("*"))) == (1, "", before)
+    assert "is not the data directory of a node" in ended.err
+
+
+def test_mark_changes_nothing_while_one_process_runs(ringhold: Ringhold, survivor: Path) -> None:
+    with closing(DataDirectory(make_node(survivor / "process-2", "sqlite", "b"))):
+        ended = ringhold("mark", "--data-dir", str(survivor))
+    assert (ended.code, len(list(survivor.rglob("synced-position")))) == (1, 2)
+    assert "is in use" in ended.err
 
 
 @pytest.mark.long

@@ -50,7 +50,7 @@ def test_the_error_for_an_old_disk_says_how_to_rebuild_the_node() -> None:
     message = str(conflict_with_member(OWN, replace(OWN, generation=9), is_blank=False))
     assert "the other nodes know generation 9 of this node, but here it is 4" in message
     assert "old state of the disk" in message
-    assert "deleting its file 'synced-position'. If a majority" in message
+    assert "ringhold recover mark --data-dir DIR. If a majority" in message
     assert "Delete no data" in message
 
 

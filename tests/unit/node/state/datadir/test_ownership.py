@@ -64,6 +64,7 @@ def state_of(folder: Path) -> dict[Path, tuple[int, int]]:
         "recover --unsafe --yes --data-dir {node}",
         "recover apply {top}/plan.json --yes --data-dir {node}",
         "recover trust --unsafe --generation 7 --data-dir {node}",
+        "recover mark --data-dir {node}",
         "upgrade --yes {node}",
         "dev --nodes 1 --data-dir {top}",
     ],
