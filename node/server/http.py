@@ -32,6 +32,7 @@ from .methods import METRICS
 from .metrics.metric_families import CONTENT_TYPE
 from .metrics.metrics import NodeCollector, collect_process
 from .metrics.metrics_page import MetricsPage
+from .rest.browsers import BrowserPolicy
 from .rest.call import http_caller
 
 Endpoint: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -59,6 +60,7 @@ def application(
     peer_route: web.RouteDef,
     checks: ClusterChecks,
     access: AccessControl,
+    browsers: BrowserPolicy,
     collector: NodeCollector,
     others_waiting_for: Callable[[], str],
 ) -> web.Application:
@@ -85,7 +87,7 @@ def application(
     caught_up = health_check("caught up", lambda: node.reason_not_caught_up() or others_waiting_for())
     add_health_route(app, "caught-up", caught_up)
     page = MetricsPage([collector.collect, partial(collect_process, ProcessCollector(registry=None))], LoopClock())
-    app.router.add_get(METRICS.name, metrics(page, access))
+    app.router.add_get(METRICS.name, metrics(page, access, browsers))
     return app
 
 
@@ -142,10 +144,11 @@ def health_check(state: str, reason_against: Callable[[], str]) -> Endpoint:
     return check
 
 
-def metrics(page: MetricsPage, access: AccessControl) -> Endpoint:
+def metrics(page: MetricsPage, access: AccessControl, browsers: BrowserPolicy) -> Endpoint:
     async def scrape(request: web.Request) -> web.Response:
         caller = http_caller(request, [(name.lower(), value) for name, value in request.headers.items()])
         try:
+            browsers.check_host(request.headers.get("Host", ""))
             access.identify(METRICS, caller)
             access.authorize(METRICS, Empty(), caller)
         except (AccessDenied, Unavailable) as error:

@@ -72,3 +72,7 @@ def test_a_node_on_loopback_is_silent(tmp_path: Path, monkeypatch, capsysbinary)
         ringhold = runner_for([node.grpc], monkeypatch, capsysbinary)
         assert places_that_warn(ringhold, PlainBrowser(node.http)) == set()
         assert logged_changes(node) == []
+        # A web page could reach it under a public name, but Prometheus uses the others.
+        hosts = {"rebound.example.com": 403, "10.0.0.1": 200, "node-1": 200, "ringhold.shop.svc.cluster.local": 200}
+        browser = PlainBrowser(node.http)
+        assert {host: browser.ask("GET", "/metrics", Host=f"{host}:50052").status for host in hosts} == hosts

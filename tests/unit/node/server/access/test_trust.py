@@ -5,6 +5,7 @@ import socket
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 from support.call_server import plain_caller
@@ -12,9 +13,10 @@ from support.nodes import wait_until
 
 from ringhold.api.errors import Unavailable
 from ringhold.core.wire.status import shortened_text
+from ringhold.node.server.access import unix_users
 from ringhold.node.server.access.caller import PROXY_HEADERS, Caller
 from ringhold.node.server.access.trust import Trust
-from ringhold.node.server.access.unix_users import UnknownUnixUser, unix_user_of
+from ringhold.node.server.access.unix_users import PeerSocket, UnknownUnixUser, unix_user_of
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells the user of a connection")
 
@@ -100,30 +102,49 @@ def test_on_other_systems_the_machine_creates_the_first_user(monkeypatch: pytest
     assert admitted_by(Trust(level="host").check_may_create_users) == {"owner", "root", "other user", "closed"}
 
 
+@pytest.fixture(params=["sock_diag", "no sock_diag"])
+def kernel(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "no sock_diag":  # the kernel refuses an unknown protocol as gVisor refuses this one
+        monkeypatch.setattr(unix_users, "NETLINK_SOCK_DIAG", 255)
+
+
 @contextmanager
-def connection(listen_host: str, host: str) -> Iterator[tuple[socket.socket, socket.socket]]:
+def connection(listen_host: str, host: str, device: bytes) -> Iterator[tuple[socket.socket, socket.socket]]:
     """The client's end and the server's."""
-    family = socket.AF_INET6 if ":" in listen_host else socket.AF_INET
+    server_family, client_family = (socket.AF_INET6 if ":" in each else socket.AF_INET for each in (listen_host, host))
     with (
-        socket.create_server((listen_host, 0), family=family, dualstack_ipv6=listen_host == "::") as listener,
-        socket.create_connection((host, listener.getsockname()[1])) as client,
-        listener.accept()[0] as accepted,
+        socket.create_server((listen_host, 0), family=server_family, dualstack_ipv6=listen_host == "::") as listener,
+        socket.socket(client_family) as client,
     ):
-        yield client, accepted
+        if device:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device)
+        client.connect((host, listener.getsockname()[1]))
+        with listener.accept()[0] as accepted:
+            yield client, accepted
 
 
-@pytest.mark.parametrize(("listen_host", "host"), [("127.0.0.1", "127.0.0.1"), ("::", "127.0.0.2"), ("::1", "::1")])
-def test_a_connection_has_a_user_until_its_client_closes(listen_host: str, host: str) -> None:
-    """The kernel reports root for a closed socket."""
-    if ":" in listen_host and not socket.has_dualstack_ipv6():
+@pytest.mark.usefixtures("kernel")
+@pytest.mark.parametrize("device", [b"", b"lo"])
+@pytest.mark.parametrize(
+    ("listen_host", "host"),
+    [("127.0.0.1", "127.0.0.1"), ("::", "127.0.0.2"), ("::1", "::1"), ("127.0.0.1", "::ffff:127.0.0.1")],
+)
+def test_a_connection_has_a_user_until_its_client_closes(listen_host: str, host: str, device: bytes) -> None:
+    """A half-close keeps it. The kernel reports root for a closed socket."""
+    if ":" in listen_host + host and not socket.has_dualstack_ipv6():
         pytest.skip("this machine has no IPv6")
-    with connection(listen_host, host) as (client, accepted):
-        ends = accepted.getpeername(), accepted.getsockname()
-        assert unix_user_of(*ends) == os.geteuid()
+    with connection(listen_host, host, device) as (client, accepted):
+        details = {"socket": accepted, "peername": accepted.getpeername(), "sockname": accepted.getsockname()}
+        transport = SimpleNamespace(get_extra_info=details.get, is_closing=lambda: False)
+        assert PeerSocket(transport).unix_user() == os.geteuid()
+        client.shutdown(socket.SHUT_WR)
+        assert accepted.recv(1) == b""
+        assert PeerSocket(transport).unix_user() == os.geteuid()
         client.close()
-        wait_until(lambda: unix_user_of(*ends) is None, "the socket has no user")
+        wait_until(lambda: PeerSocket(transport).unix_user() is None, "the socket has no user")
 
 
+@pytest.mark.usefixtures("kernel")
 def test_a_listener_at_the_address_of_a_client_is_not_that_client() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         assert unix_user_of(listener.getsockname(), ("127.0.0.1", 1)) is None
