@@ -34,6 +34,8 @@ POSIX_CLASSES = {
 }
 _SUBCATEGORIES = {"C": "cfos", "L": "lmotu", "M": "cen", "N": "dlo", "P": "cdefios", "S": "ckmo", "Z": "lps"}
 _CATEGORIES = [major + minor for major, minors in _SUBCATEGORIES.items() for minor in minors]
+_CASED_LETTERS = {"Lu", "Ll", "Lt"}
+"""If case is ignored, each of these stands for all three, as in PCRE2 since 10.45."""
 _IRREGULAR_CASES = (range(0x2200), range(0xFB00, 0xFB07))
 """Elsewhere, a letter has only the variants that `lower` and `upper` give."""
 _PYTHON_I = "iI\u0130\u0131"
@@ -50,7 +52,10 @@ class Dialect(Enum):
 
 
 class CharacterSet(NamedTuple):
-    """A character class. `ranges` include both ends. Each of `classes` is a test, and whether it is negated."""
+    """A character class. `ranges` include both ends. Each of `classes` is a test, and whether it is negated.
+
+    Ignoring case widens only the ranges.
+    """
 
     ranges: tuple[tuple[str, str], ...] = ()
     classes: tuple[tuple[CharacterTest, bool], ...] = ()
@@ -69,8 +74,7 @@ class CharacterSet(NamedTuple):
         variants = case_variants(character, dialect) if self.is_caseless else character
         if any(low <= each <= high for low, high in self.ranges for each in variants):
             return not self.is_negated
-        tested = variants if dialect is Dialect.PCRE else character
-        is_in_class = any(any(map(test, tested)) != is_negated for test, is_negated in self.classes)
+        is_in_class = any(bool(test(character)) != is_negated for test, is_negated in self.classes)
         return is_in_class != self.is_negated
 
 
@@ -120,11 +124,12 @@ def shorthand_test(letter: str, dialect: Dialect) -> CharacterTest:
 
 
 @lru_cache(maxsize=256)
-def property_test(name: str) -> CharacterTest | None:
+def property_test(name: str, *, is_caseless: bool) -> CharacterTest | None:
     """The test for a Unicode category such as Lu, or a script such as Greek. None if there is no such name."""
     if name == "Any":
         return bool
     if categories := {each for each in _CATEGORIES if name in (each, each[0])}:
+        categories = _CASED_LETTERS if is_caseless and name in _CASED_LETTERS else categories
         return lambda character: unicodedata.category(character) in categories
     if not (name.isascii() and name.isidentifier()):
         return None

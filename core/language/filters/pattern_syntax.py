@@ -260,8 +260,10 @@ class _Parser:
 
     def _class(self, text: str) -> tuple[CharacterTest, bool]:
         self._escapes.add(text[:2])
+        is_caseless = "i" in self._group.options and self._dialect is Dialect.PCRE
         if text.startswith("["):
-            if (members := POSIX_CLASSES.get(text.strip("[:^]"))) is None:
+            name = text.strip("[:^]")
+            if (members := POSIX_CLASSES.get("alpha" if is_caseless and name in ("lower", "upper") else name)) is None:
                 raise BadPattern(f"there is no class {text[:40]}")
             return members.__contains__, "^" in text
         if text[1] not in "pP":
@@ -270,7 +272,7 @@ class _Parser:
         self._properties.add(name)
         if len(self._properties) > PROPERTIES_MAX:
             raise BadPattern(f"a pattern names at most {PROPERTIES_MAX} Unicode categories and scripts")
-        if (test := property_test(name.removeprefix("^"))) is None:
+        if (test := property_test(name.removeprefix("^"), is_caseless=is_caseless)) is None:
             raise BadPattern(f"{name!r} is neither a Unicode category such as Lu, nor a script such as Greek")
         return test, text[1].isupper() != name.startswith("^")
 
