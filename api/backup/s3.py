@@ -62,6 +62,8 @@ CREDENTIAL_FAILURES = (OSError, RuntimeError)
 
 BROKEN_DOWNLOADS = (exceptions.ResponseStreamingError, exceptions.IncompleteReadError, HTTPError)
 PASSING_STATUSES = (408, 429, 500, 502, 503, 504)
+DAMAGED_UPLOAD = "BadDigest"
+"""The content has changed on its way. Only the legacy mode of boto3 repeats such a request."""
 CHECKSUM_REFUSALS = ("NotImplemented", "XAmzContentSHA256Mismatch", "MissingContentLength", "InvalidArgument")
 """How servers answer an upload if they do not know the checksums that boto3 adds."""
 
@@ -248,7 +250,8 @@ def may_pass(error: Exception) -> bool:
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
         context = RetryContext(attempt_number=1, parsed_response=error.response)
         checkers = (TransientRetryableChecker(), ThrottledRetryableChecker())
-        return status in PASSING_STATUSES or any(each.is_retryable(context) for each in checkers)
+        is_passing = status in PASSING_STATUSES or code_of(error) == DAMAGED_UPLOAD
+        return is_passing or any(each.is_retryable(context) for each in checkers)
     if isinstance(error, exceptions.CredentialRetrievalError):  # the service that renews them is out of reach
         return True
     return isinstance(error, (exceptions.ConnectionError, exceptions.HTTPClientError, *BROKEN_DOWNLOADS))

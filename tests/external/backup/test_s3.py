@@ -325,7 +325,9 @@ def test_a_missing_object_counts_as_removed(bucket, spoil):
 
 
 @pytest.mark.usefixtures("short_pauses")
-@pytest.mark.parametrize("code", ["PriorRequestNotComplete", "RequestTimeout", "Throttling", "RequestLimitExceeded"])
+@pytest.mark.parametrize(
+    "code", ["PriorRequestNotComplete", "RequestTimeout", "Throttling", "RequestLimitExceeded", "BadDigest"]
+)
 def test_what_botocore_calls_temporary_is_repeated(bucket, spoil, code):
     faults = iter([(400, code)] * 3)
     spoil(lambda _request: next(faults, None))
