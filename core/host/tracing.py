@@ -1,6 +1,7 @@
 """OpenTelemetry for nodes and clients. It is imported only if traces are wanted. See docs/operate/monitor.md."""
 
 import atexit
+import logging
 import os
 import threading
 from functools import cache
@@ -29,18 +30,15 @@ def provider_from_environment(service: str, instance: str = "") -> TracerProvide
     from opentelemetry.sdk.resources import OTELResourceDetector, Resource
     from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 
-    protocol = os.environ.get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL") or os.environ.get("OTEL_EXPORTER_OTLP_PROTOCOL")
     exporter: SpanExporter
-    if protocol == "grpc":
+    if chosen_protocol() == "grpc":
         from .grpc_exporter import ForkSafeExporter
 
         exporter = ForkSafeExporter()
-    elif protocol in (None, "", "http/protobuf"):
+    else:
         from opentelemetry.exporter.otlp.proto.http import trace_exporter as over_http
 
         exporter = over_http.OTLPSpanExporter()
-    else:
-        raise ValueError(f"OTEL_EXPORTER_OTLP_PROTOCOL must be http/protobuf or grpc, not {protocol!r}")
     defaults = {"service.name": service}
     if instance:
         defaults["service.instance.id"] = instance
@@ -65,6 +63,17 @@ def provider_from_environment(service: str, instance: str = "") -> TracerProvide
             flushing.join(FLUSH_S_MAX)
 
     return provider
+
+
+def chosen_protocol() -> str:
+    """OpenTelemetry's specification reads such a value in any case, and ignores an unknown one with a warning."""
+    for variable in ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"):
+        protocol = os.environ.get(variable, "").strip().lower()
+        if protocol in ("http/protobuf", "grpc"):
+            return protocol
+        if protocol:
+            logging.getLogger("ringhold").warning("%s=%s is ignored: use http/protobuf or grpc", variable, protocol)
+    return "http/protobuf"
 
 
 def headers_of(span: Span) -> dict[str, str]:

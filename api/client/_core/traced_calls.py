@@ -8,6 +8,7 @@ from opentelemetry import trace
 
 from ringhold.core.host.system import asks_for_traces
 from ringhold.core.host.tracing import end_span, headers_of, provider_from_environment
+from ringhold.core.text.addresses import is_ip, parse_address, split_ip
 
 from ...errors import RingholdError
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
@@ -44,7 +45,7 @@ class TracedCall(Generic[Result]):
         span = self._span
         if span.is_recording():
             method = type(effect.request).__name__.removesuffix("Request")
-            span.add_event("attempt", {"db.operation.name": method, "network.peer.address": effect.address})
+            span.add_event("attempt", {"db.operation.name": method, **peer_attributes(effect.address)})
             if not isinstance(effect.request, TopologyRequest):  # any call may have to ask for that
                 span.update_name(method)
                 span.set_attribute("db.operation.name", method)
@@ -52,6 +53,20 @@ class TracedCall(Generic[Result]):
         may_coalesce = effect.may_coalesce and not span.get_span_context().trace_flags.sampled
         metadata = (*effect.metadata, *headers_of(span).items())
         return SendRequest(effect.address, effect.request, effect.timeout_s, metadata, may_coalesce, effect.silence_s)
+
+
+def peer_attributes(address: str) -> dict[str, str | int]:
+    """OpenTelemetry's conventions keep the port apart, and allow only an IP address as that of a peer.
+
+    >>> peer_attributes("[::1]:81"), peer_attributes("node-1:81")
+    ({'network.peer.address': '::1', 'network.peer.port': 81}, {'server.address': 'node-1', 'server.port': 81})
+    >>> peer_attributes("node-1:81@10.0.0.1")
+    {'network.peer.address': '10.0.0.1', 'network.peer.port': 81}
+    """
+    named, ip = split_ip(address)
+    host, port = parse_address(named)
+    kind = "network.peer" if is_ip(ip or host) else "server"
+    return {f"{kind}.address": ip or host, f"{kind}.port": port}
 
 
 class CallTracer:
