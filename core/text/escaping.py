@@ -1,6 +1,7 @@
 """Escapes the characters by which stored data could control a terminal or reorder a line. See docs/reference/cli.md."""
 
 import re
+import unicodedata
 
 UNSAFE = re.compile(
     r"[\x00-\x1f\x7f-\x9f"  # C0 controls, DEL and C1 controls
@@ -26,6 +27,25 @@ def escape_of(match: re.Match[str]) -> str:
     if code < 0x80 or code in UNDECODED_BYTES:
         return SHORT_ESCAPES.get(match[0]) or f"\\x{code & 0xFF:02x}"
     return json_escape_of(match)
+
+
+def invisible_note(text: str) -> str:
+    r"""The end of a message that names the first invisible character of a refused text. Empty if there is none.
+
+    >>> invisible_note("a =\xa01"), invisible_note("a =\t1")
+    (' (it has the invisible character U+00A0 NO-BREAK SPACE)', '')
+    """
+    for character in text:
+        if not character.isprintable() and character not in "\t\n":
+            name = f"U+{ord(character):04X} {unicodedata.name(character, '')}"
+            return f" (it has the invisible character {name.strip()})"
+    return ""
+
+
+def toml_problem(error: Exception) -> str:
+    """The message of tomllib, which points at or before a character that may look like a space, or like nothing."""
+    rest = getattr(error, "doc", "")[getattr(error, "pos", 0) :]
+    return f"{error}{invisible_note(rest.partition('\n')[0])}"
 
 
 def escaped_json(document: str) -> str:

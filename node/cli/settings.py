@@ -13,6 +13,7 @@ from pydantic import ValidationError
 from ...api.views.errors import CommandFailed, UsageError
 from ...core.host.files import read_utf8
 from ...core.text.durations import duration_of
+from ...core.text.escaping import invisible_note, toml_problem
 from ..config import ConfigError, NodeConfig
 from .described_settings import PREFIX, Given, described_settings, time_unit_of
 
@@ -61,7 +62,7 @@ def settings_in_file(file: Path) -> dict[str, Given]:
     except OSError as error:
         raise UsageError(f"{file} can't be read: {error.strerror}") from error
     except (ValueError, RecursionError) as error:  # tomllib doesn't convert the error of a number that is too long
-        raise UsageError(f"{file} is not TOML: {error}") from error
+        raise UsageError(f"{file} is not TOML: {toml_problem(error)}") from error
     given = {key: Given(value, f"{file}:{lines[key]}", key) for key, value in flattened(document)}
     for key, setting in given.items():
         check_is_setting(key, setting.origin, described_settings())
@@ -120,7 +121,8 @@ def check_is_setting(name: str, origin: str, known: Iterable[str]) -> None:
         raise UsageError(f"{origin} is not a setting: remove it. If it was on, set trust to host instead")
     if name not in known:
         close = difflib.get_close_matches(name, list(known), n=1) or [each for each in known if each.startswith(name)]
-        raise UsageError(f"{origin} is not a setting{f', did you mean {close[0]}?' if close else ''}")
+        advice = f", did you mean {close[0]}?" if close else ""
+        raise UsageError(f"{origin} is not a setting{invisible_note(name)}{advice}")
 
 
 def api_server_in(environment: Mapping[str, str]) -> str | None:
@@ -169,9 +171,10 @@ def first_problem(error: ValidationError, given: Mapping[str, Given]) -> Command
         return UsageError(f"{name} is missing: set {setting.flag}, {setting.variable} or {name} in the file")
     if cause:
         origin = given[name].origin if name in given else setting.flag or name
-        return UsageError(f"{origin}: {cause}")
+        return UsageError(f"{origin}: {cause}{invisible_note(str(given[name].value)) if name in given else ''}")
     return invalid_value(name, given[name])
 
 
 def invalid_value(name: str, given: Given) -> CommandFailed:
-    return UsageError(f"{given.origin}: must be {described_settings()[name].allowed}, not {given.value!r}")
+    allowed = described_settings()[name].allowed
+    return UsageError(f"{given.origin}: must be {allowed}, not {given.value!r}{invisible_note(str(given.value))}")

@@ -138,10 +138,12 @@ def read_contexts(path: Path) -> tuple[str | None, dict[str, dict[str, Any]]]:
     """The name of the default context, and the settings of all contexts. Raises InvalidRequest."""
     import tomllib  # most applications have no such file, and it would slow down their start
 
+    from ringhold.core.text.escaping import toml_problem
+
     try:
         document = tomllib.loads(read_text(path, FILE_BYTES_MAX))
     except (ValueError, RecursionError) as error:  # as in node/cli/settings.py
-        raise invalid(path, str(error)) from error
+        raise invalid(path, toml_problem(error)) from error
     contexts = document.pop("contexts", {})
     default = document.pop("context", None)
     if document or not isinstance(contexts, dict) or not isinstance(default, str | None):

@@ -8,11 +8,13 @@ import pytest
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 
+from ringhold import InvalidRequest
 from ringhold.api.backup import BackupKey
 from ringhold.api.client._transport.contexts import ConnectionSettings, read_contexts
+from ringhold.api.views.errors import CommandFailed
 from ringhold.core.host.files import read_pem
 from ringhold.gossip.cluster_secrets import ClusterSecrets, is_proof, prove
-from ringhold.node.cli.settings import settings_in_file
+from ringhold.node.cli.settings import make_config, settings_in_file
 from ringhold.node.server.access.token_cipher import decrypt_token, encrypt_token
 from ringhold.node.state.datadir.cluster_secret import read_cluster_secrets
 
@@ -67,6 +69,19 @@ def test_another_encoding_is_named(encoding: str, ringhold: RunCommand, tmp_path
     for command in ("txn", "shell"):
         refused = ringhold(command, stdin=path.read_bytes())
         assert (refused.code, "save it as UTF-8" in refused.err) == (1, True)
+
+
+@pytest.mark.parametrize(("sign", "named"), [("\xa0", "00A0 NO-BREAK SPACE"), ("\u200b", "200B ZERO WIDTH SPACE")])
+@pytest.mark.parametrize(
+    "line", ['name =~"a"', '~name = "a"', "console = tr~ue", '"name~" = "a"', 'trust = "host~"', 'grpc = "a:1~"']
+)
+def test_an_invisible_character_is_named(line: str, sign: str, named: str, saved: Saved) -> None:
+    """It comes with a line that is copied from a web page, and does no harm in a comment."""
+    path = saved(f'data_dir = "d" # a{sign}b\n{line.replace("~", sign)}\n')
+    with pytest.raises(CommandFailed, match=named):
+        make_config(settings_in_file(path))
+    with pytest.raises(InvalidRequest, match=named):
+        read_contexts(saved(f'context ={sign}"a"\n'))
 
 
 def test_comments_in_a_pem_file_may_have_any_encoding(tmp_path: Path) -> None:
