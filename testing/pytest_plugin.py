@@ -11,19 +11,16 @@ import os
 import traceback
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from ..core.host.redirects import REDIRECTS, RedirectTarget
+from ..core.host.redirects import OTHER_CLUSTER, REDIRECTS, Inheritance, RedirectTarget
 
 if TYPE_CHECKING:
     from ..api.client import Client
     from .local_cluster import LocalCluster
-
-OTHER_CLUSTER = ("RINGHOLD_CONTEXT", "RINGHOLD_TOKEN", "RINGHOLD_TLS_")
-"""The beginnings of the variables with which a client would connect to the developer's own cluster."""
-
 
 SESSION_CLUSTER = "ringhold_session_cluster"
 
@@ -143,6 +140,7 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object], request: pytest.
         outcome = yield
         if outcome.excinfo is None:
             redirect_backends(outcome.get_result())
+            redirect_workers()
             REDIRECTION.cluster = outcome.get_result()
             REDIRECTION.is_running = True
             request.addfinalizer(lambda: setattr(REDIRECTION, "is_running", False))
@@ -232,6 +230,20 @@ def redirect_clients(cluster: LocalCluster, patch: pytest.MonkeyPatch) -> None:
         patch.delenv(name)
     patch.setenv("RINGHOLD_ENDPOINTS", ",".join(cluster.endpoints))
     redirect_backends(cluster)
+    redirect_workers()
+
+
+@cache
+def redirect_workers() -> None:
+    """Lets each new worker of `multiprocessing` use the cluster that this process uses at that moment.
+
+    A worker is a copy of the fork server, which keeps the environment of the first test that has needed it. The data
+    that prepares a worker is unpickled before anything else runs there.
+    """
+    from multiprocessing import spawn
+
+    prepared = spawn.get_preparation_data
+    spawn.get_preparation_data = lambda name: prepared(name) | {"ringhold": Inheritance()}
 
 
 def redirect_backends(cluster: LocalCluster) -> None:

@@ -198,7 +198,11 @@ IN_PRODUCT = [
     Ban(r"\basyncio\.(create_task|ensure_future)\(", "Supervisor.spawn: it reports a task that fails", TASK_OWNERS),
     Ban(r"\bjson_format\b", "typed fields: json_format on input from the network takes any depth"),
     Ban(r"\bimport pickle\b|\bpickle\.|\bimport marshal\b", "protobuf"),
-    Ban(r"\bos\.fork\(|\bmultiprocessing\b", "subprocess: grpc does not survive a fork", ("node/local/__main__.py",)),
+    Ban(
+        r"\bos\.fork\(|\bmultiprocessing\b",
+        "subprocess: grpc does not survive a fork",
+        ("node/local/__main__.py", "testing/pytest_plugin.py"),  # the plugin only prepares the workers of a test
+    ),
     Ban(r"\bshell=True", "a list of arguments"),
     Ban(r"\bouter_stack=True", "outer_stack=False: it walks the stack at every call"),
 ]

@@ -7,6 +7,8 @@ from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
 CLUSTER_VARIABLES = ("RINGHOLD_ENDPOINTS", "RINGHOLD_CONTEXT")
+OTHER_CLUSTER = ("RINGHOLD_CONTEXT", "RINGHOLD_TOKEN", "RINGHOLD_TLS_")
+"""The beginnings of the variables with which a client would connect to the developer's own cluster."""
 
 
 class RedirectTarget(NamedTuple):
@@ -46,3 +48,25 @@ class Redirects:
 
 
 REDIRECTS = Redirects()
+
+
+class Inheritance:
+    """Gives the variables and the target of this process to the worker of a process pool that unpickles it."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        import ctypes
+
+        # A wider fixture changes the environment without `os.environ`.
+        read = ctypes.CDLL(None).getenv
+        read.restype = ctypes.c_char_p
+        names = {*CLUSTER_VARIABLES, *(name for name in os.environ if name.startswith(OTHER_CLUSTER))}
+        variables = {name: os.fsdecode(value) for name in names if (value := read(os.fsencode(name))) is not None}
+        return inherit, (variables, REDIRECTS._target)
+
+
+def inherit(variables: dict[str, str], target: RedirectTarget | None) -> None:
+    for name in [name for name in os.environ if name.startswith(CLUSTER_VARIABLES + OTHER_CLUSTER)]:
+        del os.environ[name]
+    os.environ.update(variables)
+    REDIRECTS.trusts_environment = True
+    REDIRECTS.point_at(target)  # for the clients of the modules that a fork server has preloaded

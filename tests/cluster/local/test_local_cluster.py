@@ -157,6 +157,36 @@ def test_without_the_fixture():
     assert admin.topology().cluster_id == explicit.admin.topology().cluster_id
 """
 
+WITH_POOLS = """
+import multiprocessing, os, pytest
+from concurrent.futures import ProcessPoolExecutor
+from ringhold import Client
+
+preloaded = Client()
+multiprocessing.set_forkserver_preload([__name__])
+
+def seen():
+    return os.environ.get("RINGHOLD_TOKEN"), os.environ["RINGHOLD_ENDPOINTS"], repr(Client()), repr(preloaded)
+
+def check_worker(token, endpoint):
+    with ProcessPoolExecutor(1, multiprocessing.get_context("forkserver")) as pool:
+        its_token, *others = pool.submit(seen).result()
+    assert its_token == token and all(endpoint in each for each in others)
+
+@pytest.fixture(scope="module")
+def wider(ringhold_session_cluster):
+    check_worker(None, ringhold_session_cluster.endpoints[0])
+
+def test_before():
+    check_worker("own", "own.invalid:1")
+
+def test_redirected(wider, ringhold_cluster):
+    check_worker(None, ringhold_cluster.endpoints[0])
+
+def test_after():
+    check_worker("own", "own.invalid:1")
+"""
+
 KILLED_WITH_A_FORK = """
 import os, sys
 from ringhold.testing import LocalCluster
@@ -178,6 +208,14 @@ def test_the_fixtures(pytester, monkeypatch):
     monkeypatch.setenv("RINGHOLD_TLS_CA_FILE", "missing.crt")
     monkeypatch.setenv("RINGHOLD_NO_SETTING", "1")
     pytester.makepyfile(WITH_FIXTURES + AFTER_THE_GUIDE)
+    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=3)
+
+
+def test_the_workers_of_a_pool_use_the_cluster_of_their_test(pytester, monkeypatch):
+    """Their fork server has the environment of an earlier test."""
+    monkeypatch.setenv("RINGHOLD_ENDPOINTS", "own.invalid:1")
+    monkeypatch.setenv("RINGHOLD_TOKEN", "own")
+    pytester.makepyfile(WITH_POOLS)
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=3)
 
 
