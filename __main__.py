@@ -6,6 +6,9 @@ Signal handling is set up first, because importing the rest takes most of the st
 import sys
 from typing import NoReturn
 
+if sys.version_info >= (3, 15):  # under PYTHON_LAZY_IMPORTS=all, a node would import on its event loop while it serves
+    sys.set_lazy_imports("normal")
+
 try:
     from .node.base.runtime.garbage_collector import collect_rarely, skip_final_collections
     from .node.base.runtime.signals import prepare_for_signals

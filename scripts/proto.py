@@ -56,7 +56,17 @@ def generate(python: Path, target: Path) -> list[Path]:
             copy.write_text(source.read_text().replace('import "ringhold/', f'import "{PACKAGE}/ringhold/'))
         subprocess.run([str(python), "-m", "grpc_tools.protoc", f"-I{copies}", *outputs, *names], check=True)
     produced = [path for path in (target / PACKAGE).rglob("*.py*") if path.is_file()]
+    for path in produced:
+        if path.name.endswith("_pb2.py"):
+            path.write_text(with_loaded_dependencies(path.read_text()))
     return [path for path in produced if not is_empty_service(path)]
+
+
+def with_loaded_dependencies(stub: str) -> str:
+    """A stub imports others only to register their descriptors, which PYTHON_LAZY_IMPORTS=all would never do."""
+    names = re.findall(r"^from \S+ import \w+_pb2 as (\w+)$", stub, re.MULTILINE)
+    uses = f"_DEPENDENCIES = [{', '.join(names)}]  # loads them even if imports are lazy\n\n" if names else ""
+    return stub.replace("DESCRIPTOR = _descriptor_pool", f"{uses}DESCRIPTOR = _descriptor_pool", 1)
 
 
 def is_empty_service(path: Path) -> bool:

@@ -11,6 +11,8 @@ from .lifetime import Lifetime
 
 
 def main(directory: Path, *, upgrade: bool) -> NoReturn:
+    if sys.version_info >= (3, 15):  # as in ringhold/__main__.py
+        sys.set_lazy_imports("normal")
     lifetime = Lifetime(directory)
     with open(os.devnull) as nothing:
         os.dup2(nothing.fileno(), 0)  # stdin was the client's lock on the gate (see lifetime.py)
