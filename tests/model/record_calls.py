@@ -515,11 +515,11 @@ class PatchInFunction(Call):
 
     @classmethod
     def draw(cls, palette: Palette) -> Self:
-        return cls(replace(Patch.draw(palette), condition=None))
+        return cls(replace(Patch.draw(palette), condition=None, if_matches=None))
 
     async def send(self, session: Session) -> Any:
         options = self.patch.arguments()
-        key, merge, _ = map(options.pop, ("key", "merge", "if_version"))
+        key, merge, *_ = map(options.pop, ("key", "merge", "if_version", "if_matches"))
         return await session.client.transaction(lambda transaction: transaction.patch(key, merge, **options))
 
     def expect(self, model: Model, world: World) -> Any:
