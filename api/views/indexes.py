@@ -116,7 +116,7 @@ def warning_lines(indexes: Sequence["DeclaredIndex"]) -> list["RenderableType"]:
 def definitions_view(indexes: Sequence["DeclaredIndex"]) -> OutputView:
     def table() -> "RenderableType":
         if not indexes:
-            return styled("No index is declared.")
+            return styled("No index is declared that you may see.")
         shown = borderless_table("index", "prefix", "fields", "state")
         failures: list[RenderableType] = []
         for index in indexes:

@@ -1,6 +1,7 @@
 """`query` shows a user nothing of the other keys in an index, and takes only indexes that the user may query."""
 
 import json
+import re
 from itertools import count, product
 
 import pytest
@@ -136,6 +137,7 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
         with pytest.raises(InvalidRequest, match="no index serves") as refused:
             await query(request({"secret": 1}), soon(node), ANN)
         assert "private" not in refused.value.message
+        assert re.search("ask for the permission query.*index create sharedby_secret", refused.value.message)
         assert len((await query(request({"secret": 1}), soon(node))).records) == 3
 
 

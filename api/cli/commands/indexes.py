@@ -180,7 +180,9 @@ def drop_index(
 
 def check_declared(client: "Client", name: str) -> None:
     if definition_of(client, name) is None:
-        raise CommandFailed(f"no index {name} is declared (see `ringhold index list`)", ExitCode.NOT_FOUND)
+        raise CommandFailed(
+            f"no index {name} is declared that you may see: try `ringhold index list`", ExitCode.NOT_FOUND
+        )
 
 
 def definition_of(client: "Client", name: str) -> "DeclaredIndex | None":

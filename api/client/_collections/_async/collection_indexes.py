@@ -15,6 +15,7 @@ from ringhold.api.errors import (
     format_key,
 )
 from ringhold.core.language.arguments import Duration, check_bool, check_index_name, check_str
+from ringhold.ring.access import Right, permissions_of
 from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL, TOKEN_ENVELOPES_LEVEL
 
 from ..._async import timers
@@ -344,6 +345,8 @@ class AsyncCollectionIndexes:
         else:  # a silent partition must not fail a write that needs no index
             existing = await self._sampler(None).indexes() or {}
         for index in self._indexes.values():
+            if index.definition.unique and index.definition.name not in existing:
+                await self._check_not_hidden(Right.WRITE, index.definition.prefix, None)
             check_before_write(self._keys.model, index, existing.get(index.definition.name))
         history.note_passed(subject)
 
@@ -427,11 +430,21 @@ class AsyncCollectionIndexes:
         listing = await index_listing(self._sender, timeout)
         for index in indexes:
             if (name := index.definition.name) not in listing:
+                await self._check_not_hidden(Right.QUERY, name.encode(), timeout)
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
         for index in indexes:
             index.check_definition(listing[index.definition.name])
         await self._check_old_records(indexes, listing, timeout)
         self._known_to_exist |= indexes
+
+    async def _check_not_hidden(self, right: Right, subject: bytes, timeout: Duration | None) -> None:
+        """Raises AccessDenied if an index may be unlisted because the user can't query it, or write any of its keys."""
+        caller = await self._client.whoami(timeout=timeout)
+        granted = permissions_of(caller.user, caller.grants).prefixes[right]
+        has_part = right is Right.WRITE and any(each.startswith(subject) for each in granted)
+        if caller.user and not has_part and not subject.startswith(granted):
+            message = f"user {caller.user} does not have the permission {right} {format_key(subject)}"
+            raise AccessDenied(Reason.PERMISSION_DENIED, message, {"right": right})
 
     async def check_for_deleting(self, names: Iterable[str], timeout: Duration | None) -> None:
         """Checks the indexes again before a delete, because another application may have rebuilt them."""

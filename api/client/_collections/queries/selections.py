@@ -24,7 +24,7 @@ from ringhold.core.language.filters.conditions import operands_in
 from ringhold.core.language.filters.parsing import ConditionParser, parse_filter
 from ringhold.core.language.filters.python_patterns import without_dialects
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
-from ringhold.core.language.indexes.sort_orders import SCANS_AFTER_INDEX
+from ringhold.core.language.indexes.sort_orders import MAY_QUERY_NO_INDEX, SCANS_AFTER_INDEX
 from ringhold.core.language.indexes.time_zones import abbreviated
 from ringhold.core.language.subclasses import Exact, is_day
 from ringhold.core.language.values.paths import names_of
@@ -98,7 +98,7 @@ class MissingIndexMessage:
     @classmethod
     def parse(cls, message: str, *, filter_has_or: bool) -> "MissingIndexMessage | None":
         """Returns None if no index is missing. Keeps the sentence on `$or` only if the application wrote one."""
-        if message.startswith(SCANS_AFTER_INDEX):
+        if message.startswith(SCANS_AFTER_INDEX) or MAY_QUERY_NO_INDEX in message:
             return None
         reason, command, _ = message.partition(". To create an index: ")
         reason = re.sub("run `ringhold [^`]*index rebuild`", "call rebuild_indexes()", reason)

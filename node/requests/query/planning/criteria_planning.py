@@ -577,6 +577,7 @@ def _unserved(wanted: Wanted, catalog: KnownCatalog) -> Unserved:
         has_indexed_sorts=wanted.has_indexed_sorts,
         taken_names=names,
         reads_not_null=wanted.reads_not_null,
+        permitted_names=(b"",) if wanted.user is None else wanted.user.prefixes[Right.QUERY],
     )
 
 

@@ -33,6 +33,7 @@ from ringhold.core.language.indexes.index_definitions import (
     unused_name,
 )
 from ringhold.core.language.indexes.index_fields import IndexField, PathStep, own_path
+from ringhold.core.language.indexes.sort_orders import MAY_QUERY_NO_INDEX
 from ringhold.core.language.indexes.time_zones import abbreviated
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.language.values.paths import Path, escaped_name, path_text
@@ -77,6 +78,7 @@ OPERANDS = {
 }
 
 NOT_NULL_ONLY_WITHOUT_SCAN = "serves $ne: null only without allow_scan, and not within a shard"
+MAY_QUERY_SOME_INDEXES = "You may query only some indexes: if another one fits, ask for the permission query on it"
 
 
 class Unserved(NamedTuple):
@@ -89,6 +91,8 @@ class Unserved(NamedTuple):
     has_indexed_sorts: bool = False
     taken_names: frozenset[str] = frozenset()
     reads_not_null: bool = False
+    permitted_names: Sequence[bytes] = (b"",)
+    """The prefixes of the names of the indexes that the user may query."""
 
     @property
     def usable(self) -> list[IndexDefinition]:
@@ -132,7 +136,7 @@ def needs_index(query: Unserved) -> Sliced[InvalidRequest]:
         problem = f"no index gives the order by {fields} for this filter"
     else:
         problem = f"no index serves the filter, so the query would read all records under {format_key(prefix)}"
-    advice = yield from _checked_advice(query)
+    advice = yield from _advice_for_user(query)
     scanning = [] if order.fields else ["To read them all, give allow_scan"]
     details = {}
     if advice.fields:
@@ -142,8 +146,18 @@ def needs_index(query: Unserved) -> Sliced[InvalidRequest]:
 
 
 def why_scanned(query: Unserved) -> Sliced[str]:
-    advice = yield from _checked_advice(query)
+    advice = yield from _advice_for_user(query)
     return ". ".join(["no index serves the filter", *advice.reasons, *advice.creation(query)])
+
+
+def _advice_for_user(query: Unserved) -> Sliced[Advice]:
+    """The user's permissions may hide an index that fits. The advice says so, but not whether there is one."""
+    if not query.permitted_names:
+        return Advice([MAY_QUERY_NO_INDEX])
+    advice = yield from _checked_advice(query)
+    if b"" in query.permitted_names:
+        return advice
+    return advice._replace(reasons=[MAY_QUERY_SOME_INDEXES, *advice.reasons])
 
 
 def _checked_advice(query: Unserved) -> Sliced[Advice]:
@@ -358,6 +372,8 @@ def _compared_fields(condition: Condition, base: Path) -> Iterator[IndexField]:
 
 def _command(advice: Advice, query: Unserved) -> str:
     name = re.sub(r"\W+", "_", "_".join(["by", *(each.path for each in advice.fields)]), flags=re.ASCII)[:64]
+    if not name.encode().startswith(tuple(query.permitted_names)):
+        name = min(query.permitted_names).decode(errors="replace") + name
     text = query.prefix.partition(b"{")[0].decode(errors="surrogateescape")  # invalid UTF-8 is then not printable
     words = ["--prefix", text] if text and text.isprintable() else []
     words += [word for field in advice.field_texts(query.order) for word in ("--field", field)]
