@@ -91,7 +91,7 @@ class PlainBrowser:
         return self.ask("POST", f"/console/{path}", urlencode({"proof": self.proof, **fields}).encode())
 
     def sign_in(self, token: str, then: str = "") -> Shown:
-        self.get("records")
+        self.get("sign-in")
         shown = self.post("sign-in", token=token, then=then)
         self.get("records")
         return shown

@@ -10,9 +10,9 @@ from ..rest.values import raw_bytes, unescape
 from .value_display import INDENTED_CHARACTERS_MAX
 
 FIELDS_MAX = 24
-LONG_FIELD = "value"
+LONG_FIELDS = ("value", "earlier_entries")
 FIELD_BYTES_MAX = 17 * KIB
-"""The limit of every field but LONG_FIELD. It is enough for a key of 4 KiB in which each byte has an escape."""
+"""The limit of every field but LONG_FIELDS. It is enough for a key of 4 KiB in which each byte has an escape."""
 SMALL_FORM_BYTES_MAX = 64 * KIB
 ESCAPED_BYTE_WORK = 4
 
@@ -34,7 +34,7 @@ async def decode_form(encoded: bytes) -> dict[str, str]:
         name, text = await decode_text(encoded_name, slice_), await decode_text(encoded_text, slice_)
         if name in fields:
             raise malformed(f"the field {name[:50]!r} is given twice")
-        if name != LONG_FIELD and len(text) > FIELD_BYTES_MAX:
+        if name not in LONG_FIELDS and len(text) > FIELD_BYTES_MAX:
             raise too_large(Reason.MESSAGE_TOO_LARGE, f"the field {name[:50]!r}", len(text), FIELD_BYTES_MAX)
         fields[name] = text
     return fields

@@ -92,7 +92,9 @@ class ConsoleSite:
         else:
             bytes_max = record_form_bytes_max(call.limits) if route.takes_value else SMALL_FORM_BYTES_MAX
             visit.fields = await decode_form(await call.receive(Reason.MESSAGE_TOO_LARGE, "the form", bytes_max))
-            check_form_proof(visit.text("proof"), visit.cookie, self._context.secrets)
+            # The sign-in form belongs to no session, so it stays valid when another tab begins or ends one.
+            cookie = "" if route.handler is sign_in.sign_in else visit.cookie
+            check_form_proof(visit.text("proof"), cookie, self._context.secrets)
             if route.needs_user and visit.text("form_id"):
                 return await self._forms.run_once(visit, route)
         return await route.handler(visit)
@@ -106,7 +108,7 @@ class ConsoleSite:
         values = {
             "visit": visit,
             "section": route and (route.section or route.path),
-            "proof": form_proof(visit.cookie, self._context.secrets.first),
+            "proof": form_proof("" if shown.template == "sign_in" else visit.cookie, self._context.secrets.first),
             "is_retried": is_transient and visit.call.request.method == "GET",
             **shown.values,
         }

@@ -133,6 +133,12 @@ class Visit:
         """The labels of the navigation's items that the user may open, by path."""
         return {path: label for path, label, right in SECTIONS if not right or self.prefixes(right)}
 
+    @property
+    def page_address(self) -> str:
+        """The address that opens this page again. Of the forms, only the editor's has one; it restores its draft."""
+        request = self.call.request
+        return request.raw_path if request.method == "GET" or request.path == link("record/edit") else ""
+
     def way_out(self, section: str | None) -> str:
         """The path to which an error page leads: that of its section, unless that would give the same error."""
         request = self.call.request

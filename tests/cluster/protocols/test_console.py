@@ -16,7 +16,20 @@ from support.dead_nodes import five_nodes, kill_until_dead
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 
-from ringhold import Client, DeleteRole, DeleteUser, Grant, Right, RingholdError, Role, User
+from ringhold import (
+    AccessDenied,
+    Client,
+    Conflict,
+    DeleteRole,
+    DeleteUser,
+    Grant,
+    Index,
+    InvalidRequest,
+    Right,
+    RingholdError,
+    Role,
+    User,
+)
 from ringhold.api.client import Set
 from ringhold.api.limits import MIB
 from ringhold.node.server.console.site import ROUTES
@@ -105,11 +118,12 @@ def test_signing_out_ends_the_copies_of_a_cookie(served: Served) -> None:
     browser, other = served.browser("nobody"), served.browser("nobody")
     copy = replace(browser, headers=dict(browser.headers))
     assert copy.get("indexes").status == 200
+    proof = copy.proof
     assert browser.post("sign-out").headers["Location"] == "/console/sign-in?ended=everywhere"
     refused = copy.get("indexes")
     assert (refused.status, "The session has ended" in refused.text) == (401, True)
     assert b"UNAUTHENTICATED" in copy.get("watch/events").body
-    assert copy.post("sign-out").headers["Location"].endswith("everywhere")
+    assert copy.post("sign-out", proof=proof).headers["Location"].endswith("everywhere")
     assert other.get("indexes").status == 200
     assert "You have signed out." in browser.get("sign-in", ended="everywhere").text
 
@@ -250,6 +264,50 @@ def test_only_the_version_that_was_shown_is_changed(served: Served) -> None:
     assert "There is no record" in browser.get("record", key="c").text
 
 
+def test_a_record_that_is_deleted_during_an_edit_is_created_whole(served: Served) -> None:
+    """With its TTL and the largest explicit entries, also after a further mistake in the form."""
+    browser = served.browser()
+    served.client.set("again", "old", indexes={f"{n:0128}": bytes([n]) * 1_000 for n in range(31)} | {"n": 5}, ttl=900)
+    before, form = served.client.get("again"), browser.get("record/edit", key="again").form
+    served.client.delete("again")
+    offered = browser.post("record/edit", **form | {"value": "{"}, as_text="on").form
+    offered = browser.post("record/edit", **offered).form
+    assert browser.post("record/edit", **offered | {"earlier_entries": "_w"}, as_text="on").status == 400
+    assert browser.post("record/edit", **offered | {"value": "new"}).status == 303
+    after = served.client.get("again")
+    assert (after.value, after.indexes, 0 < after.ttl_s <= 900) == (b"new", before.indexes, True)
+
+
+def test_a_browser_may_restore_no_choice_in_a_form(served: Served) -> None:
+    """It restores no text, and the two must belong together."""
+    browser = served.browser()
+    pages = "".join(
+        browser.get(path, **FIELDS).body.decode()
+        for method, path in ROUTES
+        if method == "GET" and "/events" not in path
+    )
+    forms = [each for each in re.findall(r"<form.*?</form>", pages, re.DOTALL) if re.search("<select|checkbox", each)]
+    assert forms
+    assert [each for each in forms if 'autocomplete="off"' not in each.partition(">")[0]] == []
+
+
+def test_a_second_tab_signs_in_and_the_editor_is_reached_again(served: Served) -> None:
+    """The same token keeps the session of the first tab, unless that has ended. Another token replaces it."""
+    browser, editor = PlainBrowser(served.node.http), "/console/record/edit?key=a%2Fk"
+    second_tab = browser.ask("POST", editor, b"").form
+    assert second_tab["then"] == editor
+    browser.sign_in(served.tokens["root"])
+    first_cookie = dict(browser.headers)
+    assert browser.post("sign-in", **second_tab, token=served.tokens["root"]).headers["Location"] == editor
+    assert browser.headers == first_cookie
+    assert links_of(browser.ask("POST", editor, b"proof=old"))["Back to the editor"] == editor
+    browser.post("sign-out")
+    for user in ("root", "ann"):
+        browser.headers = dict(first_cookie)
+        browser.post("sign-in", **second_tab, token=served.tokens[user])
+        assert f"User {user}" in browser.get("indexes").text
+
+
 def test_queries_and_changes_of_access(served: Served) -> None:
     """The forms take the notation of the command line. A session can't lock itself out."""
     browser = served.browser()
@@ -350,6 +408,33 @@ def test_a_page_says_truly_what_a_form_has_done(served: Served) -> None:
         assert "The index was dropped" in said("indexes/drop", name=name)
     shown = served.browser("nobody").get("record", key="a/k", done="saved").text
     assert "The record was saved. This page can't be shown: user nobody" in shown
+
+
+def test_a_user_without_the_permission_query_is_told_that(served: Served) -> None:
+    """The console and the client do not advise creating the index, which exists but is hidden."""
+
+    @dataclass
+    class Person:
+        mail: str
+        __indexes__ = (Index("person_mail", "mail", unique=True),)
+
+    shown = served.browser("ann").get("filter", prefix="a/", filter='{"city": "Lyon"}').text
+    assert ("You lack the permission query" in shown, "index create" in shown) == (True, False)
+    served.client.collection(Person, prefix="people/").ensure_indexes()
+    served.client.admin.change_access(Role("reader", (Grant(Right.READ, b"people/"),)))
+    with Client(served.node.grpc, token=served.client.admin.create_user("rolf", roles=["reader"])) as client:
+        people = client.collection(Person, prefix="people/")
+        with pytest.raises(InvalidRequest, match=r"You lack the permission query.*allow_scan$"):
+            list(people.query({"mail": "a"}))
+        with pytest.raises(AccessDenied, match="permission query"):
+            people.count_by_value("person_mail")
+        with pytest.raises(AccessDenied, match="permission write"):
+            people.set("1", Person("a"))
+        served.client.drop_index("person_mail")
+        served.client.admin.change_access(Role("reader", (Grant(Right.QUERY), Grant(Right.WRITE, b"people/1/"))))
+        for call in (lambda: people.count_by_value("person_mail"), lambda: people.set("1/1", Person("a"))):
+            with pytest.raises(Conflict, match="does not exist: call ensure_indexes"):
+                call()
 
 
 def test_an_error_page_leads_to_another_page(served: Served) -> None:

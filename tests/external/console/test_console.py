@@ -5,6 +5,7 @@ import re
 import shlex
 from collections.abc import Iterator
 from hashlib import sha256
+from itertools import product
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -491,6 +492,92 @@ def test_going_back_from_a_conflict_keeps_the_typed_text(page: Page, shop: Shop)
     page.go_back()
     expect(page.get_by_label("Value")).to_have_value("merged")
     expect(page.locator("#draft")).to_be_hidden()
+
+
+def test_going_back_restores_no_old_choice(page: Page, shop: Shop) -> None:
+    """The value is shown as text after it was saved as Base64, so the old notation would decode it again."""
+    shop.client.set("choice", "old")
+    page.goto(shop.url("record/edit?key=choice"))
+    page.get_by_label("Value").fill("YWJjZA==")
+    page.get_by_label("Store it as").select_option("base64")
+    for _ in range(2):
+        page.get_by_role("button", name="Save").click()
+        expect(page.get_by_role("status")).to_contain_text("saved")
+        assert shop.client.get("choice").value == b"abcd"
+        page.wait_for_load_state()
+        page.go_back()
+        page.get_by_label("Expires in").fill("1h")
+    assert shop.client.get("choice").ttl_s
+
+
+def test_each_record_has_a_draft_that_outlasts_the_session(page: Page, shop: Shop) -> None:
+    """Until it is saved or cancelled. Another user does not get it."""
+    keys, value = ("customer:0001", "customer:0002", "customer:0003"), page.get_by_label("Value")
+    for key in keys:
+        page.goto(shop.url(f"record/edit?{urlencode({'key': key})}"))
+        value.fill(f'"draft of {key}"')
+    page.context.clear_cookies()
+    page.get_by_role("button", name="Save").click()
+    sign_in(page, shop.tokens["dana"])
+    expect(value).to_have_value(re.compile("city"))
+    page.context.clear_cookies()
+    page.reload()
+    sign_in(page, shop.tokens["root"])
+    expect(value).to_have_value(f'"draft of {keys[2]}"')
+    for key, before in ((key, shop.client.get(key).value) for key in keys):
+        page.goto(shop.url(f"record?key={key}"))
+        page.get_by_role("link", name="Edit").click()
+        expect(value).to_have_value(f'"draft of {key}"')
+        page.get_by_text("Save" if key == keys[0] else "Cancel", exact=True).click()
+        page.wait_for_url(re.compile(r"record\?key=[^&]*$"))
+        page.get_by_role("link", name="Edit").click()
+        page.wait_for_load_state()
+        expect(page.locator("#draft")).to_be_hidden()
+        assert (shop.client.get(key).value != before) == (key == keys[0])
+        shop.client.set(key, before)
+
+
+def test_a_deleted_record_is_created_again_from_its_draft(page: Page, shop: Shop) -> None:
+    """With its TTL and its explicit entries."""
+    shop.client.set("again", "old", indexes={"tag": "x"}, ttl=3_600)
+    page.goto(shop.url("record/edit?key=again"))
+    page.get_by_label("Value").fill("new")
+    shop.client.delete("again")
+    page.reload()
+    expect(page.locator("#draft")).to_be_visible()
+    page.get_by_role("button", name="Create").click()
+    expect(page.locator("#error")).to_contain_text("was deleted")
+    page.get_by_role("button", name="Create").click()
+    expect(page.get_by_role("status")).to_contain_text("saved")
+    saved = shop.client.get("again")
+    assert (saved.value, saved.indexes, 0 < saved.ttl_s <= 3_600) == (b"new", {"tag": [b"x"]}, True)
+
+
+def test_signing_in_on_a_second_tab_keeps_the_forms_of_the_first(stranger: Page, shop: Shop) -> None:
+    """Both tabs have shown the sign-in form before."""
+    second = stranger.context.new_page()
+    second.goto(shop.url("records"))
+    sign_in(stranger, shop.tokens["root"])
+    stranger.goto(shop.url("record/edit?key=tabs"))
+    sign_in(second, shop.tokens["root"])
+    stranger.get_by_role("button", name="Create").click()
+    expect(stranger.get_by_role("status")).to_contain_text("saved")
+
+
+def test_long_names_push_no_cell_off_the_screen(page: Page, shop: Shop) -> None:
+    """On a phone and on a laptop."""
+    name, admin = "long" * 16, shop.client.admin
+    admin.change_access(Role(name, (Grant(Right.READ, f"{name}/".encode()),)))
+    admin.create_user(name, roles=[name, "support"])
+    shop.client.create_index(name * 2, prefix=f"{name}/", fields=[name])
+    for path, size in product(("indexes", "access"), (NARROW, WIDE)):
+        page.set_viewport_size(size)
+        page.goto(shop.url(path))
+        hidden_px = page.locator(".scroll").evaluate_all("all => all.map(box => box.scrollWidth - box.clientWidth)")
+        assert set(hidden_px) == {0}, (path, size)
+        check_looks(page)
+    shop.client.drop_index(name * 2)
+    admin.change_access(DeleteUser(name), DeleteRole(name))
 
 
 def test_small_prefixes_nested_columns_and_a_download(page: Page, shop: Shop) -> None:

@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import timedelta
 from math import ceil
 from typing import Final
 from urllib.parse import quote
 
 from aiohttp import web
+from google.protobuf.message import DecodeError
 
 from ringhold.api.errors import ConditionNotMet, KeyNotFound, Reason, error_for
 from ringhold.api.limits import too_large
@@ -98,12 +100,18 @@ def attachment_named(key: bytes) -> str:
 
 
 async def edit(visit: Visit) -> RenderedPage:
-    """The form for a record, or with the version 0 for a new one."""
-    record = await stored_record(visit) if visit.text("key") else None
-    notation, text = await with_pauses(editable_value(record.value if record else b""))
+    """The form for a record, or with the version 0 for a new one.
+
+    It carries the TTL and the explicit entries, to create the record again if it is deleted meanwhile.
+    """
+    record = (await stored_record(visit) if visit.text("key") else None) or kv_pb2.GetResponse()
+    notation, text = await with_pauses(editable_value(record.value))
     return page(
         "edit",
-        version=record.version if record else 0,
+        version=record.version,
+        ttl="",
+        earlier_ttl=f"{ceil(record.ttl_ms / 1000)}s" if record.ttl_ms else "",
+        earlier_entries=token_text(kv_pb2.GetResponse(indexes=record.indexes).SerializeToString()),
         notation=notation,
         text=text,
         is_conflict=False,
@@ -113,7 +121,7 @@ async def edit(visit: Visit) -> RenderedPage:
 
 async def save(visit: Visit) -> RenderedPage | web.Response:
     """Save the edited record. After an error the form returns as entered; after a conflict it offers to overwrite."""
-    version = visit.number("version")
+    version, ttl = visit.number("version"), visit.text("ttl").strip()
     problem = None
     with visit.showing_errors():
         if visit.text("notation") not in tuple(Notation):
@@ -123,7 +131,7 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
         bytes_max = visit.context.limits.value_bytes_max
         if len(typed) > bytes_max + (INDENTED_CHARACTERS_MAX if notation in SPACE_OF_JSON else 0):
             raise too_large(Reason.VALUE_TOO_LARGE, "the value", len(typed), bytes_max)
-        ttl_ms = ttl_ms_in_form(visit.text("ttl").strip())
+        ttl_ms = ttl_ms_in_form(ttl)
         problem = await with_pauses(why_broken(notation, typed))
         if problem and not visit.text("as_text") and not await is_stored(visit, typed):
             raise malformed(f"nothing was saved: the value {problem}")
@@ -131,7 +139,10 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
         if version:
             done = await replace_value(visit, value, version, ttl_ms)
         else:
-            await visit.run(kv_pb2.SetRequest(key=visit.key(), value=value, ttl_ms=ttl_ms, condition={"absent": True}))
+            entries, absent = earlier_entries(visit), kv_pb2.Condition(absent=True)
+            await visit.run(
+                kv_pb2.SetRequest(key=visit.key(), value=value, ttl_ms=ttl_ms, indexes=entries, condition=absent)
+            )
             done = "saved"
         return visit.redirect(link("record", key=visit.text("key"), done=done))
     # The key of a new record can still be changed, so its form never becomes one that replaces a record.
@@ -141,11 +152,24 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
     return page(
         "edit",
         version=version,
+        ttl=ttl or (visit.text("earlier_ttl") if is_conflict and not version else ""),
+        earlier_ttl=visit.text("earlier_ttl"),
+        earlier_entries=visit.text("earlier_entries"),
         notation=visit.text("notation"),
         text=visit.text("value"),
         is_conflict=is_conflict,
         is_broken=bool(problem),
     )
+
+
+def earlier_entries(visit: Visit) -> Sequence[kv_pb2.IndexEntry]:
+    """The explicit entries that the record had when the editor was opened. Raises InvalidRequest."""
+    text, limits = visit.text("earlier_entries"), visit.context.limits
+    entry_bytes_max = limits.index_name_bytes_max + limits.index_value_bytes_max
+    if len(text) <= 2 * limits.index_entries_max * entry_bytes_max:  # with room for the framing and for Base64
+        with suppress(DecodeError):
+            return kv_pb2.GetResponse.FromString(parse_token(text, Reason.ARGUMENT_INVALID)).indexes
+    raise malformed("the index entries in the form are damaged")
 
 
 async def is_stored(visit: Visit, value: bytes) -> bool:

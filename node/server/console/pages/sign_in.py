@@ -6,13 +6,13 @@ from typing import Final
 from aiohttp import web
 
 from ringhold.api.client._core.access import change_access_request, check_token
-from ringhold.api.errors import Reason, RingholdError
+from ringhold.api.errors import AccessDenied, Reason, RingholdError
 from ringhold.node.base.runtime.clock import wall_clock_ms
 from ringhold.ring.access import EndSession
 
 from ...access.authentication import token_id
 from ...rest.api import CONSOLE_PREFIX
-from ..sessions import session_cookie
+from ..sessions import session_cookie, session_in
 from ..visit import PageRoute, RenderedPage, Visit, link, page
 
 OWN_ADDRESS = re.compile(rf"{CONSOLE_PREFIX}(?!sign-)[a-z/-]*(\?[!-~]*)?")
@@ -24,7 +24,7 @@ def form(visit: Visit) -> RenderedPage:
     if request.method == "GET" and not visit.cookie:
         visit.error = None  # nothing has gone wrong at a first visit
     visit.is_identified = False
-    return page("sign_in", then=request.raw_path if request.method == "GET" else visit.text("then"))
+    return page("sign_in", then=visit.page_address or visit.text("then"))
 
 
 async def sign_in(visit: Visit) -> RenderedPage | web.Response:
@@ -33,11 +33,23 @@ async def sign_in(visit: Visit) -> RenderedPage | web.Response:
         visit.identify(check_token(token))
         then = visit.text("then")
         response = visit.redirect(then if OWN_ADDRESS.fullmatch(then) else CONSOLE_PREFIX)
-        if visit.permissions is not None:
+        if visit.permissions is not None and not has_session(visit, token):
             cookie = session_cookie(token, visit.context.secrets, wall_clock_ms())
             visit.set_cookie(response, visit.cookie_name, cookie)
         return response
     return form(visit)
+
+
+def has_session(visit: Visit, token: str) -> bool:
+    """Whether another tab has signed in with this token. A new cookie would invalidate the forms of that tab."""
+    session = session_in(visit.cookie, visit.context.secrets, wall_clock_ms())
+    if session is None or session.token != token:
+        return False
+    try:
+        visit.identify()
+    except AccessDenied:  # it has been signed out of
+        return False
+    return True
 
 
 async def sign_out(visit: Visit) -> web.Response:

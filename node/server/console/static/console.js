@@ -26,17 +26,8 @@ export function offerPause(resumed) {
   });
 }
 
-// What a page keeps for the time that the reader returns to it. It stays in this tab, and only its user gets it back.
-export function keep(name, content) {
-  sessionStorage.setItem(name, JSON.stringify({ user: document.body.dataset.user, address: location.href, content }));
-}
-
-// The kept content if the reader has returned to this page or reloaded it, and otherwise null.
-export function kept(name) {
-  const found = JSON.parse(sessionStorage.getItem(name));
-  const hasReturned = ["back_forward", "reload"].includes(performance.getEntriesByType("navigation")[0]?.type);
-  return hasReturned && found?.user === document.body.dataset.user && found.address === location.href ? found.content : null;
-}
+// Where a page keeps what its reader needs later. That stays in this tab, and only its user gets it back.
+export const storageName = () => `${document.body.dataset.user} ${location.pathname}${location.search}`;
 
 // Links to this page at the other nodes that answered last. Behind a proxy their addresses would be of no use.
 function otherNodes() {
@@ -126,7 +117,7 @@ setTimeout(keepRefreshing, INTERVAL_MS);
 // A message about what was done is not repeated when the page is loaded again.
 const address = new URL(location);
 if (address.searchParams.has("ended")) sessionStorage.clear(); // after signing out, no record stays in the tab
-if (["saved", "unchanged"].includes(address.searchParams.get("done"))) sessionStorage.removeItem("draft");
+if (["saved", "unchanged"].includes(address.searchParams.get("done"))) sessionStorage.removeItem(sessionStorage.getItem("sent"));
 if (address.searchParams.has("done")) {
   address.searchParams.delete("done");
   history.replaceState(null, "", address);

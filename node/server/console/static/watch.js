@@ -3,7 +3,7 @@
 // A browser has only six connections to a node. So the tabs that watch count each other, and if they are too many to
 // keep a stream each, they take turns.
 
-import { isPaused, keep, kept, offerPause } from "./console.js";
+import { isPaused, offerPause, storageName } from "./console.js";
 
 const ROWS_MAX = 100;
 const DRAW_MS = 200;
@@ -16,12 +16,12 @@ const watch = document.getElementById("watch");
 const state = document.getElementById("watch-state");
 const problem = document.getElementById("watch-problem");
 const rows = watch.querySelector("tbody");
-const storageName = `watch ${location.search}`;
+const hasReturned = ["back_forward", "reload"].includes(performance.getEntriesByType("navigation")[0]?.type);
 const tabs = new BroadcastChannel("watches");
 const thisTab = Math.random();
 const otherTabs = new Set();
 const takesTurns = () => otherTabs.size >= STREAMS_MAX;
-let { latest, count, position } = kept(storageName) ?? { latest: [], count: 0, position: "" };
+let { latest, count, position } = (hasReturned && JSON.parse(sessionStorage.getItem(storageName()))) || { latest: [], count: 0, position: "" };
 let drawnCount = 0;
 let stream;
 let isTurn = false;
@@ -124,7 +124,8 @@ addEventListener("pagehide", () => {
   stream.abort();
   tabs.postMessage(["closed", thisTab]);
   tabs.close();
-  keep(storageName, connection === "ended" ? null : { latest, count, position }); // a new watch would leave a gap
+  const kept = connection === "ended" ? null : { latest, count, position }; // a new watch would leave a gap
+  sessionStorage.setItem(storageName(), JSON.stringify(kept));
 });
 addEventListener("pageshow", (event) => event.persisted && location.reload());
 
