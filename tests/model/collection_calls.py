@@ -267,9 +267,8 @@ class Trial:
             for call in self._calls_without_indexes():
                 await self._judge(call)
         if await self._create_indexes():
-            edits = [self.edit] if self.computed else []
             for _ in range(rounds):
-                for call in (self.query, self.order, self.aggregate, self.find, self.delete_matches, *edits):
+                for call in self._calls_with_indexes():
                     await self._judge(call)
             # Only now: by a declared index, a query may miss the records that `check` lists (P21's exception).
             await self._judge(self.patch_first)
@@ -279,6 +278,10 @@ class Trial:
 
     def _calls_without_indexes(self) -> list[Any]:
         return [self.scan, self.count, self.query, self.aggregate, self.delete, self.patch_matches, self.edit]
+
+    def _calls_with_indexes(self) -> list[Any]:
+        edits = [self.edit] if self.computed else []
+        return [self.query, self.order, self.aggregate, self.find, self.delete_matches, *edits]
 
     async def _store(self) -> None:
         await self.client.batch([Set(self.records.key(key), text) for key, text in self.stored.items()])
@@ -409,7 +412,9 @@ class Trial:
         found = [
             place(it.value) async for it in self.records.query({"group": "g", **wanted}, order_by=self.asked, limit=3)
         ]
-        return found, sorted((place(self.objects[key]) for key in keys), reverse=self.asked[0] == "-")[:3]
+        with suppress(TypeError):  # Python has no order for times with and without an offset
+            return found, sorted((place(self.objects[key]) for key in keys), reverse=self.asked[0] == "-")[:3]
+        return None, None
 
     async def aggregate(self, wanted: Any, keys: list[bytes]) -> Any:
         path, by = (self.dice.choice([*self.single, *self.single, "group"]) for _ in range(2))

@@ -1,15 +1,32 @@
 """The drawn calls of collection_calls.py, and those that only a view has, through a view with `Codec.json(Model)`."""
 
 import operator
+import warnings
+from collections import Counter
+from contextlib import suppress
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from functools import partial
 from typing import Any
 from uuid import UUID
 
-from model.collection_calls import Trial, plain, values_of
+from model.collection_calls import Trial, matches, plain, values_of
 from pydantic import TypeAdapter
 
-from ringhold import Codec, CompareField, Conflict, Get, InvalidRequest, Patch
+from ringhold import (
+    AnyOf,
+    Between,
+    Codec,
+    CompareField,
+    Conflict,
+    Get,
+    Index,
+    InvalidRequest,
+    ModelMismatch,
+    Patch,
+    RingholdWarning,
+)
+from ringhold.api.client._collections.schema.descriptors import descriptor_of
 from ringhold.api.client._collections.schema.models import model_fields
 
 SIGNS = {"<": operator.lt, ">=": operator.ge, "==": operator.eq, "!=": operator.ne}
@@ -27,9 +44,21 @@ class ViewTrial(Trial):
     def _calls_without_indexes(self) -> list[Any]:
         return [*super()._calls_without_indexes(), self.compare, self.in_transaction]
 
+    async def run(self, rounds: int) -> None:
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", ".*which is slow", RingholdWarning)
+            await super().run(rounds)
+
+    def _calls_with_indexes(self) -> list[Any]:
+        return [*super()._calls_with_indexes(), self.lookup, self.lookup, self.by_index]
+
     def _is_by_rule(self, error: Exception) -> bool:
-        """A view refuses `$exists` for a default, and a query that a plain index could answer wrongly."""
+        """A view refuses `$exists` for a default, and a call that a plain index could answer wrongly."""
         if isinstance(error, InvalidRequest):
+            if "misreads" in str(error) and all(
+                self.stored[key] == self.records.codec.encode(it) for key, it in self.objects.items()
+            ):
+                return False  # the model has written all records
             return self.has_plain_indexes and error.reason == "INDEX_NEEDED"
         return "the stored field or its value" in str(error)
 
@@ -51,12 +80,18 @@ class ViewTrial(Trial):
         return Decimal(str(value)) if type(value) is float else str(value) if type(value) in (date, UUID) else value
 
     async def _create_indexes(self) -> bool:
-        """An index may miss a value that only the model's code gives, so the records are first rewritten."""
-        path = self.dice.choice([each for each in self.leaves if not any(map(str.isdigit, each))])
+        """An index may miss a value that only the model's code gives (P21), so such records are first rewritten."""
+        self.indexed = path = self.dice.choice([each for each in self.leaves if not any(map(str.isdigit, each))])
         self.ordered = path if path in self.single else None
-        self.stored = {key: self.records.codec.encode(value) for key, value in self.objects.items()}
+        self.model.__indexes__ = [Index("one", path)]
+        try:
+            missed = {each.key for each in await self.client.collection(self.model, prefix=self.records.prefix).check()}
+        except ModelMismatch:
+            missed = set(self.objects)
+        del self.model.__indexes__
+        self.stored |= {key: self.records.codec.encode(self.objects[key]) for key in missed}
         await self._store()
-        owner = self.dice.choice([self.records, self.records.with_codec("json")])
+        owner = self.dice.choice([self.records, self.records.with_codec("json"), self.records.with_codec("json")])
         self.has_plain_indexes = owner is not self.records
         first, dot, rest = path.partition(".")
         group, stored = (model_fields(self.model)[each].stored_name for each in ("group", first))
@@ -67,6 +102,52 @@ class ViewTrial(Trial):
         except ValueError, Conflict, InvalidRequest:
             return False
         return True
+
+    def _selection(self) -> tuple[Any, dict[str, Any]] | None:
+        """A value, two values or a range of the indexed field as the model writes them, and the same as a filter."""
+        field = descriptor_of(self.model, self.indexed)
+        operands = [each for each in self.leaves[self.indexed] if each is not None]
+        if field.is_written_by_code or any(isinstance(each, timedelta) for each in operands):
+            return None  # a lookup takes the values of the index, which are then not those of the objects
+        one, other = self.dice.choices(operands, k=2)
+        first, second = (str(it) if isinstance(it, Decimal) else field.written(plain(it)) for it in (one, other))
+        first, second = (float(it) if isinstance(it, Decimal) else it for it in (first, second))
+        choices = [(first, {"$eq": one}), (AnyOf(first, second), {"$in": [one, other]})]
+        choices += [] if isinstance(one, bool) else [(Between(first), {"$gte": one})]
+        selection, operators = self.dice.choice(choices)
+        return selection, {self.indexed: operators}
+
+    def _matching(self, condition: dict[str, Any], keys: list[bytes]) -> list[bytes] | None:
+        with suppress(TypeError):  # Python has no answer
+            return [key for key in keys if matches(condition, self.objects[key])]
+        return None
+
+    async def lookup(self, wanted: Any, keys: list[bytes]) -> Any:
+        """Selects by the first field of an index, by a later one, or by `where`."""
+        if self.dice.random() < 0.6:
+            wanted, keys = None, list(self.objects)
+        if not (drawn := self._selection()) or (keys := self._matching(drawn[1], keys)) is None:
+            return None, None
+        ways = [("one", drawn[0], None), ("both", ("g", drawn[0]), None), ("group", "g", {"one": drawn[0]})]
+        self.asked = name, value, where = self.dice.choice(ways)
+        options = {"filter": wanted, "where": where}
+        found = [each.key async for each in self.records.find(name, value, page_size=3, **options)]
+        counts = [await self.records.count_matches(name, value, **options)]
+        by_value = [count for _, count in await self.records.count_by_value(name, value, **options)]
+        expected = [len(keys) if self.ordered else len(found)]  # a list may have several entries
+        if self.ordered and not where:
+            groups = Counter(plain(values_of(self.objects[key], self.indexed)[0]) for key in keys)
+            counts, expected = [*counts, *sorted(by_value)], [*expected, *sorted(groups.values())]
+        deleted, meant = await self._changed_by(partial(self.records.delete_matches, name, value, **options), keys)
+        return (sorted(set(found)), counts, deleted), (keys, expected, meant)
+
+    async def by_index(self, _wanted: Any, _keys: list[bytes]) -> Any:
+        """A query that may not scan unless its index misreads a record."""
+        if not (drawn := self._selection()) or (keys := self._matching(drawn[1], list(self.objects))) is None:
+            return None, None
+        self.asked = drawn[1]
+        query = self.records.query(self._spelled(drawn[1]), page_size=3)
+        return (sorted([each.key async for each in query]), await query.count()), (keys, len(keys))
 
     async def in_transaction(self, wanted: Any, keys: list[bytes]) -> Any:
         async def read(txn: Any) -> list[bytes]:

@@ -119,8 +119,8 @@ class AsyncRecordStore(Generic[Decoded, Key, GivenKey]):
 
     async def _update(
         self, key: GivenKey, function: Callable[[Any], Decoded], default: Any, indexes: Any, options: Options
-    ) -> tuple[Decoded, bytes]:
-        """Returns the result of the function's last call, and the bytes that were stored for it."""
+    ) -> Decoded:
+        """Returns the result of the function's last call. A model's object is returned as `get` would return it."""
         if not callable(function):
             raise wrong_type("function", "a function of the current value", function)
         space = self._space
@@ -134,11 +134,13 @@ class AsyncRecordStore(Generic[Decoded, Key, GivenKey]):
             new = function(present)
             return space.encoded(whole_key, check_updated(new), stored, given)
 
+        def result(written: bytes) -> Decoded:
+            return space.loaded(whole_key, written) if space.keeps_unknown_fields else cast("Decoded", new)
+
         await space.before_write(whole_key)
-        entries = (lambda _: indexes(new)) if callable(indexes) else indexes
+        entries = (lambda written: indexes(result(written))) if callable(indexes) else indexes
         missing: Any = default if default is NoDefault.NO_DEFAULT else None
-        written = await self.client.update(whole_key, changed, default=missing, indexes=entries, **options)
-        return cast("Decoded", new), written
+        return result(await self.client.update(whole_key, changed, default=missing, indexes=entries, **options))
 
     async def touch(self, key: GivenKey, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
         """Makes `key` expire `ttl` from now, or never if `ttl` is None. Returns the record's version."""

@@ -1,6 +1,7 @@
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
 import warnings
+from collections.abc import Mapping
 from typing import Self
 
 from ringhold.core.language.arguments import (
@@ -58,6 +59,18 @@ class AsyncTransaction:
         self._parts.otherwise.extend(branch_of(operations))
         self._operations += operations
         return self
+
+    @property
+    def _writes_otherwise(self) -> bool:
+        return not all(each.HasField("get") for each in self._parts.otherwise)
+
+    def _replacing(self, comparisons: Mapping[int, Comparison]) -> "AsyncTransaction":
+        """Returns a copy that has other comparisons at these positions."""
+        other = AsyncTransaction(self._core, self._run)
+        other._parts.CopyFrom(self._parts)
+        for position, each in comparisons.items():
+            other._parts.when[position].CopyFrom(comparison_of(each))
+        return other
 
     async def commit(
         self, *, request_id: bytes | None = None, anchor: int | None = None, timeout: Duration | None = None

@@ -7,11 +7,11 @@ codecs without a type, whose filters and patches the nodes take as they are. The
 A *whole key* includes the prefix of the space. Ranges of keys are given as whole keys too.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, cast
 
-from ringhold.core.language.arguments import Duration, Text, check_bool, to_bytes
+from ringhold.core.language.arguments import Duration, NoDefault, Text, check_bool, selector, to_bytes
 from ringhold.core.language.documents.json_values import encode_json
 from ringhold.core.language.keys import prefix_end
 
@@ -40,12 +40,14 @@ from ..operations import (
     Patch,
     Set,
 )
-from ..results import Key, Match, Record, ValueCount
-from .diagnostics import diagnostics_of, lookup_diagnostics
+from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
+from .diagnostics import Diagnostics, diagnostics_of, lookup_diagnostics
 from .iterators import Matches, Results
 from .paging import all_pages, value_counts
 from .queries import Query, stored_source_of
 from .sender import sender_of
+from .transact import Transaction
+from .watch import Watch
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import Measures
@@ -81,6 +83,9 @@ class KeySpace(Generic[Decoded, Key]):
     def key(self, key: Any) -> bytes:
         return self.prefix + to_bytes("key", key)
 
+    def own_key(self, whole_key: bytes) -> Key:
+        return cast("Key", whole_key.removeprefix(self.prefix))
+
     def whole_prefix(self, prefix: Text) -> bytes:
         return self.prefix + to_bytes("prefix", prefix)
 
@@ -107,7 +112,7 @@ class KeySpace(Generic[Decoded, Key]):
             raise ValueError(f"the value of {format_key(whole_key)} is nested too deeply to be decoded") from None
 
     def decoded(self, record: Record[Any]) -> Record[Decoded, Key]:
-        return decoded_record(record, record.key.removeprefix(self.prefix), self.loaded(record.key, record.value))
+        return decoded_record(record, self.own_key(record.key), self.loaded(record.key, record.value))
 
     def decoded_after_patch(self, record: Record) -> Record[Decoded, Key]:
         try:
@@ -170,8 +175,11 @@ class KeySpace(Generic[Decoded, Key]):
         """Like `whole_operation`, for a part of `transact`."""
         return self.whole_operation(operation)
 
-    def check_transaction(self, parts: Sequence[Any], timeout: Duration | None) -> None:
-        """Raises if the stored records show that the nodes would misread a comparison or an operation of `transact`."""
+    def commit(
+        self, whole: Transaction, comparisons: Sequence[Any], operations: Sequence[Any], options: Options
+    ) -> TransactionResult:
+        """Executes a conditional transaction, whose `comparisons` and `operations` are as the application gave them."""
+        return whole.commit(**options)
 
     def batch(self, whole: Sequence[Any], request_id: bytes | None, timeout: Duration | None) -> list[Any]:
         """Executes the results of `whole_operation`, and returns errors in place of results."""
@@ -209,7 +217,9 @@ class KeySpace(Generic[Decoded, Key]):
             self.check_fields("a projection")
         return options
 
-    def index_forms(self, fields: Iterable[str] | None, filter: Filter | None) -> list[IndexForm]:
+    def index_forms(
+        self, fields: Iterable[str] | None, filter: Filter | None, rules: int | None = None
+    ) -> list[IndexForm]:
         """Returns the definition of a new index, followed by those that an existing index may keep."""
         if fields is not None or filter:
             self.check_fields("an index", Reason.ARGUMENT_INVALID)
@@ -244,7 +254,7 @@ class KeySpace(Generic[Decoded, Key]):
 
     def scan(self, options: Options, *, keys_only: bool) -> Results[Any]:
         results = self.client.scan(keys_only=keys_only, **self.whole_range(self.checked(options)))
-        return results._converted((lambda key: key.removeprefix(self.prefix)) if keys_only else self.decoded)
+        return results._converted(self.own_key if keys_only else self.decoded)
 
     def count(self, options: Options) -> int:
         return self.client.count(**self.whole_range(self.checked(options)))
@@ -335,3 +345,35 @@ class KeySpace(Generic[Decoded, Key]):
 
     def delete_matches(self, name: str, value: Any, options: Options) -> int:
         return self.client.delete_matches(name, value, key_prefix=self.prefix, **self.checked(options))
+
+    def explain_query(self, name: str, value: Any, options: Options, **page: Any) -> QueryExplanation:
+        return self.client.explain_query(name, value, **page, **self.checked(options))
+
+    # Watches
+
+    def watch(
+        self, key: Any, prefix: Text | None, options: Options, on_mismatch: Callable[[ModelMismatch], object] | None
+    ) -> Watch[Decoded, Key]:
+        only, index = selector("key", key, prefix, options.get("index")), options.get("index")
+        if prefix is not None or (only is None and index is None):
+            prefix = self.whole_prefix(b"" if prefix is None else prefix)
+        whole_key = None if only is None else self.key(only)
+        if self.prefix and index is not None:
+            name = wire.watch_request(whole_key, prefix, index, False).index.name
+            Diagnostics(self.client, options.get("timeout")).before_watch_in_view(name, self.prefix)
+
+        def decoded(change: Change[Any]) -> Change[Any, Any] | None:
+            if not change.key.startswith(self.prefix):
+                return None
+            try:
+                record, previous = (each and self.decoded(each) for each in (change.record, change.previous))
+                own: Any = {"key": self.own_key(change.key), "record": record, "previous": previous}
+            except ModelMismatch as error:
+                if on_mismatch is None:
+                    raise
+                on_mismatch(error)
+                return None
+            return replace(change, **own)
+
+        watch = self.client.watch(NoDefault.NO_DEFAULT if whole_key is None else whole_key, prefix=prefix, **options)
+        return watch._converted(decoded)

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
+from enum import Enum
 from functools import lru_cache, partial
 from typing import Any
 
@@ -37,12 +38,21 @@ from .schema.descriptors import PATHS_CACHED_MAX, FieldDescriptor, descriptor_at
 from .schema.models import is_model, is_root_model, path_choices
 from .schema.objects import key_text
 from .schema.paths import with_substitutes
+from .schema.shards import TEXT_FORMS
 from .writes.patches import Merge, ModelPatch
 from .writes.writer import ModelWriter
 
 _SIGNED_FIELD = re.compile(r"([-+]?)((?:[^:\\]|\\.)*)(.*)", re.DOTALL)
 
 as_int = partial(as_number, int)
+
+
+class IndexFieldForm(Enum):
+    """The definitions that `create_index` accepts for a field. It declares the first."""
+
+    USUAL = "also finds what the model only reads: defaults, earlier names and numbers as text"
+    COMPLETE = "also converts dates and UUIDs, so that their entries are no longer the strings that 0.12.0 returned"
+    ORDERED = "has only the conversion that its order needs"
 
 
 @lru_cache(PATHS_CACHED_MAX)
@@ -119,25 +129,30 @@ def _parts_of(text: str) -> tuple[str, ...]:
     return found.groups()
 
 
-def index_field(model: type, text: str, *, with_old_records: bool) -> str:
-    """A field of an index with the conversion that its order needs.
-
-    `with_old_records`, the index also finds what the model only reads: defaults, earlier names and numbers as text.
-    """
+def index_field(model: type, text: str, form: IndexFieldForm) -> str:
     sign, path, options = _parts_of(text)
     read = IndexField.parse(path + options)
     if (field := field_at(model, names_of(path))) is None or read.has_substitutes:
         return text
+    whole = completed(model, field, read, form)
+    return text if whole == read else sign + str(whole)
+
+
+def completed(model: type, field: FieldDescriptor, read: IndexField, form: IndexFieldForm) -> IndexField:
+    """The field of an index with what the `form` takes from the model."""
     conversion = read.conversion
     if conversion is None and any(isinstance(field.written(each), str) for each in field.samples[:1]):
         conversion = field.order_conversion if field.keeps_order else None
+        if form is IndexFieldForm.COMPLETE and len(field.kinds) == 1 and not field.is_written_by_code:
+            conversion = conversion or TEXT_FORMS.get(field.kinds[0])
+    with_old_records = form is not IndexFieldForm.ORDERED
     if conversion is None and with_old_records and field.has_number_strings and all(map(is_number, field.kinds)):
         conversion = Conversion.NUMBER
     whole = replace(read, steps=parse_path(field.stored), conversion=conversion)
     if with_old_records and not read.has_positions:
         steps = [each[-1] for each in path_choices(model, field.path, field.names)]
         whole = with_substitutes(whole, steps, field.within)
-    return text if whole == read else sign + str(whole)
+    return whole
 
 
 class ViewAggregation(ModelAggregation):

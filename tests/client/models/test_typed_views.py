@@ -5,19 +5,21 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from functools import partial
-from typing import TYPE_CHECKING, TypedDict
-from uuid import UUID
+from typing import TYPE_CHECKING, Annotated, TypedDict
 
 import pytest
 from model.cluster import client_of
-from pydantic import BaseModel, Field, create_model
+from pydantic import AfterValidator, BaseModel, Field, create_model
 from support.virtual_time import virtual_time
 
 from ringhold import (
+    AsyncTransaction,
     Codec,
+    Compare,
     CompareField,
     CompareNumber,
     ConditionNotMet,
+    Delete,
     Get,
     Increment,
     InvalidRequest,
@@ -161,35 +163,6 @@ async def test_a_filter_sees_defaults_under_either_name_and_within_a_prefix_or_a
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("name", "value", "old"),
-    [("age", 7, '"age": "7"'), ("plan", "trial", '"age": 1'), ("isActive", False, '"is_active": false')],
-)
-@virtual_time
-async def test_a_plain_index_misses_no_record_that_is_written_after_the_first_query(name, value, old):
-    async with client_of(1) as client:
-        users = view_of(client, User)
-        await users.set("1", User(name="ann", age=7, isActive=False))
-        await client.create_index("it", prefix="v/", fields=[name, "name"])
-        assert (await users.create_index("it", fields=[name, "name"])).fields == (name, "name")
-        query = partial(users.query, {name: value}, order_by="name")
-        if name == "age":  # the index itself shows whether a number is stored as text
-            assert await users.transaction(lambda txn: keys_of(txn.query({name: value}))) == b"1"
-            explained = await query().explain()
-            assert (await keys_of(query()), explained.index, bool(explained.sorted_by)) == (b"1", "it", False)
-        else:
-            with pytest.raises(InvalidRequest, match="rebuild_index"):
-                await keys_of(query())
-        await client.set("v/2", f'{{"name": "bob", {old}}}')
-        with pytest.raises(InvalidRequest, match="rebuild_index"):
-            await keys_of(query())
-        assert await keys_of(query(allow_scan=True)) == b"12"
-        await users.rebuild_index("it", fields=[name, "name"])
-        await client.set("v/3", f'{{"name": "cat", {old}}}')
-        assert await keys_of(query()) == b"123"
-
-
-@pytest.mark.long
 @virtual_time
 async def test_exists_is_refused_where_a_default_would_change_what_it_selects():
     async with client_of(1) as client:
@@ -210,39 +183,6 @@ async def test_exists_is_refused_where_a_default_would_change_what_it_selects():
         assert await keys_of(users.scan(filter={"address": {"$exists": True, "$ne": None}})) == b"1"
         assert await users.with_codec("json").count(filter={"plan": {"$exists": True}}) == 1
         await users.create_index("by_name", fields=["name"], filter={"address": {"$exists": True}})
-
-
-class Visit(BaseModel):
-    guest: UUID
-    day: date
-    nights: int
-    state: str = "open"
-
-
-@pytest.mark.long
-@virtual_time
-async def test_plain_indexes_serve_the_queries_that_they_serve_without_a_model():
-    async with client_of(1) as client:
-        visits = view_of(client, Visit)
-        await visits.set_many({str(n): Visit(guest=UUID(int=n), day=date(2026, 1, n), nights=n) for n in (1, 2)})
-        for name in Visit.model_fields:
-            await client.create_index(name, prefix="v/", fields=[name])
-        for wanted, expected in (
-            ({"guest": str(UUID(int=1))}, b"1"),
-            ({"day": {"$gt": "2026-01-01"}}, b"2"),
-            ({"$or": [{"nights": 2}, {"state": "paid"}]}, b"2"),
-            ({"nights": {"$ne": None}}, b"12"),
-        ):
-            assert await keys_of(visits.query(wanted, order_by="nights")) == expected
-        assert repr((await visits.aggregate({"it": {"$max": "nights"}}, allow_scan=True))["it"]) == "2"
-        await client.set(
-            "v/3", json.dumps({"guest": (guest := str(UUID(int=10)).upper()), "day": "2026-01-03", "nights": 3})
-        )
-        for operand in (guest, UUID(guest)):
-            with pytest.raises(InvalidRequest, match=r'fields=\["guest:uuid"\]'):
-                await keys_of(visits.query({"guest": operand}))
-        await visits.rebuild_index("guest", fields=["guest:uuid"])
-        assert await keys_of(visits.query({"guest": guest.lower()})) == b"3"
 
 
 @pytest.mark.long
@@ -324,27 +264,76 @@ async def test_operations_that_the_cluster_executes_alone_are_right_or_refused()
         ).commit()
         assert done.results[-1].value == Wallet(Decimal("30.5"), since=date(2026, 1, 31), tags=["a"])
         assert (await client.get("v/stock")).value == b'{"left":0}'
-        with pytest.raises(ModelMismatch, match="as with a default"):
-            await wallets.transact().when(CompareField("old", "state", "==", "open")).then(Get("old")).commit()
         for misspelled in (
             wallets.transact().when(CompareField("1", "balanse", ">=", 20)),
             wallets.transact().otherwise(Patch("1", add={"balanse": -20})),
         ):
             with pytest.raises(ModelMismatch, match="did you mean 'balance'"):
                 await misspelled.commit()
-
-        async def then_replace(keys, **options):
-            del client.get_many
-            records = await client.get_many(keys, **options)
-            await client.set("v/2", '{"balance": "3"}')
-            return records
-
-        await wallets.set("2", Wallet(Decimal(3)))
-        client.get_many = then_replace
-        with pytest.raises(ModelMismatch, match="as with a default"):
-            await wallets.transact().when(CompareField("2", "state", "==", "open")).then(Get("2")).commit()
         groups = (await wallets.aggregate({}, filter={"tags": "a"}, group_by="since", allow_scan=True)).groups
         assert [each.key for each in groups] == ["2026-01-31"]
+
+
+class Door(BaseModel):
+    state: str = "open"
+    width: int = 1
+    owner: Annotated[str, AfterValidator(str.lower)] = ""
+
+
+@pytest.mark.parametrize(
+    ("stored", "name", "value"),
+    [("{}", "state", "open"), ('{"width": false}', "width", 0), ('{"owner": "Ann"}', "owner", "ann")],
+)
+@virtual_time
+async def test_a_comparison_judges_the_object_in_the_step_that_writes(stored, name, value, monkeypatch):
+    async with client_of(1) as client:
+        doors = view_of(client, Door)
+
+        def entering(sign="==", *others):
+            return doors.transact().when(CompareField("1", name, sign, value), *others).then(Set("2", Door()))
+
+        await client.set("v/1", stored)
+        for failing in (entering("!="), entering("==", Compare("1", exists=False))):
+            done = await failing.otherwise(Get("1")).commit()
+            assert (done.succeeded, [each.key for each in done.results]) == (False, [b"1"])
+        for refused in (entering().otherwise(Delete("1")).commit, partial(entering().commit, request_id=b"once" * 4)):
+            with pytest.raises(ModelMismatch, match="the client must compare it"):
+                await refused()
+        assert (await keys_of(doors.scan()), (await entering().commit()).succeeded) == (b"1", True)
+        await doors.delete("2")
+        commit = AsyncTransaction.commit
+
+        async def then_replace(self, **options):
+            done = await commit(self, **options)
+            await doors.set("1", Door(state="shut", width=3, owner="bob"))
+            return done
+
+        monkeypatch.setattr(AsyncTransaction, "commit", then_replace)
+        assert ((await entering().commit()).succeeded, await keys_of(doors.scan())) == (False, b"1")
+
+
+@virtual_time
+async def test_a_comparison_of_a_record_that_the_model_wrote_takes_one_request_with_its_id():
+    async with client_of(1) as client:
+        doors = view_of(client, Door)
+        await doors.set("1", Door())
+        for request_id, succeeded in ((b"once" * 4, True), (b"once" * 4, True), (b"next" * 4, False)):
+            widening = doors.transact().when(CompareField("1", "width", "<", 2)).then(Set("1", Door(width=2)))
+            assert (await widening.commit(request_id=request_id)).succeeded == succeeded
+        assert (await doors.get("1")).value.width == 2
+
+
+@virtual_time
+async def test_an_update_returns_and_indexes_the_object_that_it_has_stored():
+    async with client_of(1) as client:
+        doors = view_of(client, Door)
+
+        def sell(door):
+            door.owner = "Ann"
+            return door
+
+        assert await doors.update("1", sell, default=Door(), indexes=lambda it: {"by": it.owner}) == Door(owner="ann")
+        assert await keys_of(doors.find("by", "ann")) == b"1"
 
 
 class Note(TypedDict):

@@ -401,7 +401,7 @@ async def test_the_index_of_another_program_changes_no_result_of_a_model():
 
 class Stock(msgspec.Struct):
     n: int
-    shop: int = 1
+    shop: int
 
 
 @virtual_time

@@ -188,28 +188,38 @@ class AsyncCollectionIndexes:
             each for each in nearby if each.name not in declared and each.state != "DROPPING" and is_understood(each)
         ]
 
-    async def with_present(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
-        """Lists the cluster's indexes, and returns the selection translated for all of them."""
+    async def list_now(self, timeout: Duration | None) -> None:
         recent = self._sender.recent_indexes
         recent.indexes = tuple((await index_listing(self._sender, timeout)).values())
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
-        return await self._served(selection, recent.indexes, timeout)
 
-    async def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
-        """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
+    async def list_if_due(self, timeout: Duration | None) -> None:
+        """Keeps the cached listing while it is fresh, or if a new one fails."""
         recent = self._sender.recent_indexes
         if now_s() >= recent.due_at_s:
             if recent.indexes:  # the other calls go on with these meanwhile
                 recent.due_at_s = now_s() + LISTING_AGE_S_MAX
-            timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout))
             with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
-                return await self.with_present(selection, timeout_s)
-        return await self._served(selection, recent.indexes, timeout)
+                await self.list_now(min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout)))
+
+    async def with_present(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
+        """Lists the cluster's indexes, and returns the selection translated for all of them."""
+        await self.list_now(timeout)
+        return await self._served(selection, self._sender.recent_indexes.indexes, timeout)
+
+    async def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
+        """Like `with_present`, but may use the cached listing."""
+        await self.list_if_due(timeout)
+        return await self._served(selection, self._sender.recent_indexes.indexes, timeout)
 
     async def _served(
         self, selection: PlannedSelection, listed: Sequence[DeclaredIndex], timeout: Duration | None
     ) -> PlannedSelection:
         return selection.served_by(self._undeclared_among(listed), listed)
+
+    async def with_scans(self, selection: PlannedSelection, timeout: Duration | None) -> list[PlannedSelection]:
+        """Returns the translations that take a scan. Only a view has any."""
+        return []
 
     def for_earlier_token(self, selection: PlannedSelection) -> PlannedSelection:
         """Returns the selection as 0.12.0 translates it for the recently listed indexes."""

@@ -6,9 +6,8 @@ See docs/internals/query-execution.md.
 """
 
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ringhold.api.errors import (
@@ -21,23 +20,18 @@ from ringhold.api.errors import (
     RingholdError,
 )
 from ringhold.api.limits import KIB
-from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, QueryRequest
-from ringhold.core.language.arguments import Duration, NoDefault, check_bool
+from ringhold.core.language.arguments import Duration
 from ringhold.core.language.filters.parsing import parse_filter
-from ringhold.core.language.indexes.index_values import COMPOUND, encode_index_value, split_fields, without_directions
-from ringhold.core.language.indexes.selections import check_whole_index
 
 from ..._async.iterators import AsyncResults
-from ..._async.key_spaces import AsyncKeySpace
-from ..._async.paging import all_pages, in_order_of_values
+from ..._async.paging import all_pages
 from ..._async.sender import sender_of
-from ..._core import wire
 from ..._core.pages import Pages
 from ..._core.query_pages import criteria_of
-from ..._core.value_codecs import CODECS
-from ...operations import Between, Consistency, Delete, StartsWith
-from ...results import Match, Record, ValueCount
+from ...operations import Consistency, Delete
+from ...results import Match, Record
 from ..queries.filters import text_of
 from ..queries.selections import ModelFilter, joined
 
@@ -50,9 +44,6 @@ if TYPE_CHECKING:
 
 Count: TypeAlias = Callable[[str], Awaitable[int]]
 """Lets the nodes count the records of a call that match a stored filter."""
-
-CountByValue: TypeAlias = Callable[..., Awaitable[Any]]
-"""Lets the nodes count the values of a lookup, with a stored `filter`."""
 
 Counts: TypeAlias = Counter[bytes | None]
 """Counts of records by their encoded index values."""
@@ -67,7 +58,6 @@ RECORDS_PER_READ_MAX = 128
 """The number of records that one request of a walk reads. Their sizes are unknown, so this bounds the memory."""
 
 Reading: TypeAlias = Callable[[], AsyncIterator[list[Record]]]
-Entries: TypeAlias = Callable[[], AsyncIterator[Any]]
 
 DELETE_ROUNDS_MAX = 100
 """If other writers change a record between its read and its delete this many times, the call is incomplete."""
@@ -193,97 +183,6 @@ async def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[
     async for page in candidates():
         total += sum(map(wanted.matches, page))
     return total
-
-
-def request_of(query: Mapping[str, Any]) -> GetByIndexRequest:
-    """Returns the request for the arguments of `find`."""
-    options: Any = {option: each for option, each in query.items() if option not in ("name", "value")}
-    return wire.options_request(query["name"], query["value"], options)
-
-
-def found_under(client: "AsyncClient", prefix: bytes, query: Mapping[str, Any]) -> AsyncResults[Any]:
-    """Returns the stored matches of a `find` that are under a prefix."""
-    options = {option: each for option, each in query.items() if option not in ("name", "value")}
-    matches = AsyncKeySpace(client=client, prefix=prefix, codec=CODECS["bytes"]).find(
-        query["name"], query["value"], options
-    )
-    return matches._converted(lambda it: it)
-
-
-async def selected_entries(
-    client: "AsyncClient", is_one_value: bool, query: Mapping[str, Any], prefix: bytes
-) -> AsyncIterator[list[tuple[bytes, Record]]]:
-    """Yields the index values and records of a `find`. Each partition is read at one moment, as in a node's count."""
-    timeout = query.get("timeout")
-    matches = found_under(client, prefix, query)
-    page = await matches._next_page()
-    if matches.next_page_token is not None and not is_one_value:
-        request = request_of(query)
-        request.count_only = request.walk = True
-        request.counted_prefix = prefix
-        while True:
-            response = await sender_of(client).bulk_read(request, timeout)
-            entries = response.walked
-            for start in range(0, len(entries.keys), RECORDS_PER_READ_MAX):
-                span = slice(start, start + RECORDS_PER_READ_MAX)
-                found = await client.get_many(entries.keys[span], timeout=timeout)
-                yield [(value, it) for value, it in zip(entries.values[span], found, strict=True) if it is not None]
-            if not response.next_page_token:
-                return
-            request.page_token = response.next_page_token
-    while page is not None:
-        yield [(each.index_value, each.record) for each in page]
-        page = await matches._next_page()
-
-
-async def records_of(entries: AsyncIterator[list[tuple[bytes, Record]]]) -> AsyncIterator[list[Record]]:
-    async for page in entries:
-        yield [record for _, record in page]
-
-
-async def count_values(entries: Entries, value: Any, wanted: ModelFilter, count: CountByValue) -> list[ValueCount]:
-    """Counts like `count_by_value`: by the first field without a selected value, or else by the last."""
-
-    async def encoded(text: str) -> Counts:
-        found = await count(filter=text)
-        return Counter({None if it is None else encode_index_value(it): number for it, number in found})
-
-    if (counts := await counted_by_nodes(wanted, encoded)) is not None:
-        return in_order_of_values(counts)
-    given = value if isinstance(value, tuple) else (value,)
-    leading = sum(not isinstance(each, Between | StartsWith | NoDefault) for each in given)
-    counts = Counter()
-    async for page in entries():
-        for whole in (without_directions(each) for each, record in page if wanted.matches(record)):
-            counts[split_fields(whole)[: leading + 1][-1] if whole.startswith(COMPOUND) else whole] += 1
-    return in_order_of_values(counts)
-
-
-async def delete_selected(
-    client: "AsyncClient",
-    prefix: bytes,
-    given: Mapping[str, Any],
-    wanted: ModelFilter,
-    is_meant: Callable[[Record, Record], bool],
-    *,
-    can_move: bool,
-) -> int:
-    """Works like `delete_matches` with the `given` arguments, for the records under `prefix` that are meant."""
-    query = dict(given)
-    whole_index, dry_run = (check_bool(each, query.pop(each)) for each in ("whole_index", "dry_run"))
-    request = DeleteMatchesRequest(query=request_of(query), key_prefix=prefix, whole_index=whole_index, dry_run=True)
-    check_whole_index(request.query, whole_index)
-    if dry_run:
-        keys: set[bytes] = set()  # a record may have several entries
-        async for page in records_of(selected_entries(client, not can_move, query, prefix)):
-            keys.update(each.key for each in page if is_meant(each, each))
-        return len(keys)
-
-    find = partial(found_under, client, prefix, query)
-    await check_readings(wanted, find)
-    sweep = partial(walk_records, client, request, query.get("timeout"))
-    deletion = AsyncDeletion(client=client, is_meant=is_meant, timeout=query.get("timeout"))
-    return await deletion.run(lambda: pages_of(find()), sweep, can_move=can_move)
 
 
 class AsyncDeletion:

@@ -11,7 +11,7 @@ query has three fallbacks, in this order:
 *Planned* in these names marks a call that names no index. This is all client code, and no part of the nodes' planner.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Mapping
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -63,9 +63,10 @@ SELECTING_OPTIONS = ("allow_scan", "hash_tag", "consistency", "timeout")
 
 
 class AsyncModelRecords(Protocol):
-    """The members of a model's key space that its queries use."""
+    """The members of a model's key space that its queries and lookups use."""
 
     client: "AsyncClient"
+    prefix: bytes
     keys: CollectionKeys
     indexes: AsyncCollectionIndexes
 
@@ -79,6 +80,8 @@ class AsyncModelRecords(Protocol):
     def store_patched(self) -> Callable[..., Awaitable[Record]]: ...
 
     async def before_write(self) -> None: ...
+
+    def filter_of(self, given: Filter | None) -> ModelFilter: ...
 
     def patch_of(self, changes: Any, edits: Mapping[str, Any]) -> ModelPatch: ...
 
@@ -367,7 +370,7 @@ class AsyncPlannedPages:
 
         sent = copy_message(request)  # the client's page tokens belong to the original
         sent.criteria.filter = text = self._filter if chosen is self._accepted else self._filter_of(chosen, request)
-        sent.criteria.assumed_indexes[:] = chosen.assumed_indexes
+        chosen.fill(sent.criteria)
         if sent.order_by:
             sent.sort_fields[:] = selection.order.sort_fields
         try:
@@ -424,7 +427,8 @@ class AsyncPlannedCalls:
     def query(self, selection: PlannedSelection, stored_filter: Any) -> AsyncQuery[Record]:
         """Returns an unordered query for the records under the selection's prefix that match `stored_filter`."""
         text = selection.with_order(stored_filter)
-        results = stored_query(self._client, filter=text, prefix=selection.prefix, **self._options)
+        options = {**self._options, "allow_scan": True} if selection.index_use.scans else self._options
+        results = stored_query(self._client, filter=text, prefix=selection.prefix, **options)
         source_of(results).assume_indexes(selection.assumed_indexes)
         return results
 
@@ -435,7 +439,7 @@ class AsyncPlannedCalls:
         """Returns pages with each candidate once, even if it moves in its index."""
         allow_scan = self._options.get("allow_scan", False)
         criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, self._options.get("hash_tag"), allow_scan)
-        criteria.assumed_indexes[:] = chosen.assumed_indexes
+        chosen.fill(criteria)
         request = QueryRequest(criteria=criteria, limit=1)
         if (consistency := self._options.get("consistency", "linearizable")) == "stale":
             request.consistency = CONSISTENCY_STALE
@@ -485,7 +489,8 @@ async def run_planned(
     """Runs `call` with one translation of the selection after another, until the nodes accept one.
 
     Unless the `first` is given, it suits the recently listed indexes. Those may have changed, so the next suits a new
-    listing. A rejected page token may be of 0.12.0, or belong to the model's own indexes, which come last.
+    listing. A rejected page token may be of 0.12.0, or belong to the model's own indexes. Last comes
+    what a view can do only by scanning.
 
     Where the nodes may not check the assumed indexes, a read counts only if a listing after it still has them. A call
     that `writes` can't be taken back, so it assumes none unless the nodes can't serve it otherwise.
@@ -496,7 +501,8 @@ async def run_planned(
         chosen = indexes.for_earlier_token(selection)  # so that they can continue its pages
     if writes and indexes.needs_confirmation(chosen):
         chosen = selection
-    refused: set[tuple[str | None, tuple[int, ...]]] = set()
+    refused: set[Hashable] = set()
+    may_scan = True
     while True:
         is_final = writes or not indexes.needs_confirmation(chosen)
         try:
@@ -507,10 +513,12 @@ async def run_planned(
         except InvalidRequest as error:
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                 raise
-            refused.add((chosen.filter.sent, chosen.assumed_indexes))
+            refused.add(chosen.request_key)
             others = [await indexes.with_present(selection, timeout)] if selection.depends_on_indexes else []
             others += [indexes.for_earlier_token(selection), selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
-            if not (others := [each for each in others if (each.filter.sent, each.assumed_indexes) not in refused]):
+            if may_scan and refused.issuperset(each.request_key for each in others):
+                others, may_scan = await indexes.with_scans(selection, timeout), False
+            if not (others := [each for each in others if each.request_key not in refused]):
                 raise _with_advice(error, selection) from None
             chosen = others[0]
 

@@ -12,12 +12,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound, Reason, RingholdError, format_key
-from ringhold.core.language.arguments import Duration, NoDefault, check_bool, check_int, check_seconds
+from ringhold.core.language.arguments import Duration, NoDefault, Text, check_bool, check_int, check_seconds, wrong_type
 from ringhold.core.language.documents.edit_arguments import fill_new_ttl
 from ringhold.core.wire.hash_tags import tag_of
 
 from ..._async.diagnostics import AsyncDiagnostics
-from ..._async.iterators import AsyncResults
+from ..._async.iterators import AsyncMatches, AsyncResults
 from ..._async.key_spaces import AsyncKeySpace, Options
 from ..._async.match_patches import AsyncMatchPatches
 from ..._async.queries import AsyncQuery
@@ -25,6 +25,7 @@ from ..._async.run import read_and_write
 from ..._async.sampler import Scope
 from ..._async.sender import sender_of
 from ..._async.transaction_queries import TransactionSelection
+from ..._async.watch import AsyncWatch
 from ..._core.match_patches import PatchRun, check_filter, request_without_edits
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.query_pages import criteria_of, query_request
@@ -33,13 +34,13 @@ from ..._core.wire import CheckedFilter
 from ..._core.zone_advice import with_model_remedy
 from ..._transport.channels import now_s
 from ...operations import Filter, Increment, Patch, check_patch_ttl, checked_ttl_ms, literal_ttl
-from ...results import Key, Record
+from ...results import Key, QueryExplanation, Record, ValueCount
 from ..checks import SelectedEntries
 from ..options import OnMismatch
 from ..queries.continued_filters import ContinuedFilter
 from ..queries.orders import ModelOrder
 from ..queries.selections import ModelFilter, PlannedSelection
-from ..schema.clock_gaps import SKIPPED
+from ..schema.clock_gaps import NEAR_GAP, SKIPPED
 from ..schema.loading import load_model
 from ..schema.shards import CollectionKeys
 from ..unknown_fields import GivenObject
@@ -55,6 +56,7 @@ from .collection_matches import (
     pages_of,
 )
 from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
+from .index_lookups import AsyncCollectionLookup, AsyncLookup
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import Measures
@@ -102,7 +104,7 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
 
     def fitting_key(self, whole_key: bytes, on_mismatch: OnMismatch) -> Key | None:
         try:
-            return cast("Key", self.keys.own(whole_key))
+            return self.own_key(whole_key)
         except ModelMismatch as error:
             if on_mismatch is None:
                 raise
@@ -238,7 +240,7 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
         async def run_pages(chosen: PlannedSelection) -> int:
             await check_readings(wanted, partial(calls.candidates, chosen))
             request.criteria.filter = chosen.criteria()["filter"]
-            request.criteria.assumed_indexes[:] = chosen.assumed_indexes
+            chosen.fill(request.criteria)
             return await AsyncMatchPatches(
                 client=self.client, request=request, options=options, key_prefix=self.prefix, by_model=by_model
             ).run()
@@ -343,7 +345,7 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
             criteria = criteria_of(
                 wanted.sent or CheckedFilter("{}"), selection.prefix, options.get("hash_tag"), allow_scan
             )
-            criteria.assumed_indexes[:] = chosen.assumed_indexes
+            chosen.fill(criteria)
             fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
             result = await aggregate_in_nodes(wanted, asked, fetch)
             if result is None or has_equal_groups(result):
@@ -356,6 +358,52 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
 
         await self.indexes.check_key_type(self.keys, timeout)
         return await run_planned(self.indexes, selection, compute, timeout)
+
+    # Lookups
+
+    @abstractmethod
+    def lookup(self, name: str, value: Any, options: Options) -> AsyncLookup: ...
+
+    def candidates(self, name: str, value: Any, given: Options) -> tuple[AsyncMatches[Any], ModelFilter]:
+        """Returns the stored matches of a `find`, and the filter that their objects must pass."""
+        options = dict(given)
+        token = options.pop("page_token", None)
+        continued = ContinuedFilter(model=self.keys.model, given=options.get("filter"), token=token)
+        lookup = self.lookup(name, value, {**options, "filter": continued.given})
+        lookup.require_current_computed()
+        matches = lookup.found(self.keys.indexed_prefix)
+        matches._pages.origin = None if continued.given is None else continued
+        matches._pages.begin(token, self.keys.indexed_prefix)
+        keep_matches(lookup.wanted, matches._pages)
+        lookup.check_pages(matches)
+        return matches, lookup.wanted
+
+    async def count_matches(self, name: str, value: Any, given: Options) -> int:
+        return await self.lookup(name, value, given).count()
+
+    async def count_by_value(self, name: str, value: Any, given: Options) -> list[ValueCount]:
+        return await self.lookup(name, value, given).count_by_value()
+
+    async def delete_matches(self, name: str, value: Any, options: Options) -> int:
+        selecting = dict(options)
+        whole_index, dry_run = (check_bool(each, selecting.pop(each)) for each in ("whole_index", "dry_run"))
+        return await self.lookup(name, value, selecting).delete(whole_index=whole_index, dry_run=dry_run)
+
+    async def explain_query(self, name: str, value: Any, options: Options, **page: Any) -> QueryExplanation:
+        await (lookup := self.lookup(name, value, options)).check()
+        return await self.client.explain_query(lookup.name, lookup.value, **page, **lookup.options)
+
+    async def watch(
+        self, key: Any, prefix: Text | None, options: Options, on_mismatch: OnMismatch
+    ) -> AsyncWatch[Model, Key]:
+        if (index := options.get("index")) is not None:
+            if not isinstance(index, tuple) or len(index) != 2:
+                raise wrong_type("index", 'a pair like ("by_city", "Paris")', index)
+            await (lookup := self.lookup(index[0], index[1], {"timeout": options.get("timeout")})).check()
+            if not lookup.wanted.is_plain:
+                raise ModelMismatch(f"a field of {self.keys.model.__name__} {NEAR_GAP}")
+            options = {**options, "index": (lookup.name, lookup.value)}
+        return await super().watch(key, prefix, options, on_mismatch)
 
 
 class AsyncCollectionSpace(AsyncModelSpace[Model, Key]):
@@ -371,6 +419,9 @@ class AsyncCollectionSpace(AsyncModelSpace[Model, Key]):
 
     def key(self, key: Any) -> bytes:
         return self.keys.whole(key)
+
+    def own_key(self, whole_key: bytes) -> Key:
+        return cast("Key", self.keys.own(whole_key))
 
     def loaded(self, whole_key: bytes, stored: bytes) -> Model:
         return cast("Model", self.keys.loaded(whole_key, stored))
@@ -389,6 +440,9 @@ class AsyncCollectionSpace(AsyncModelSpace[Model, Key]):
 
     def patch_of(self, changes: Any, edits: Options) -> ModelPatch:
         return ModelPatch(writer=self.writer, changes=changes, amounts=edits.get("add"), edits=edits)
+
+    def lookup(self, name: str, value: Any, options: Options) -> AsyncLookup:
+        return AsyncCollectionLookup(space=self, name=name, value=value, options=options)
 
     async def before_write(self, *whole_keys: bytes) -> None:
         await self.indexes.before_write(whole_keys)

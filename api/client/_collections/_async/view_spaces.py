@@ -3,20 +3,20 @@
 If the kind is a model, the view runs the code of collections, after view_notation.py has rewritten its arguments.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
 from dataclasses import fields as dataclass_fields
-from functools import cached_property, partial
+from functools import cached_property
 from itertools import groupby
-from types import MappingProxyType, NoneType
+from types import NoneType
 from typing import TYPE_CHECKING, Any, Literal, Self, get_origin
 
 import msgspec
 from typing_extensions import is_typeddict
 
-from ringhold.api.errors import AccessDenied, Conflict, InvalidRequest, Reason, RingholdError, format_key
+from ringhold.api.errors import AccessDenied, Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
 from ringhold.core.language.arguments import Duration
 from ringhold.core.language.documents.relations import field_relates
 from ringhold.core.language.values.paths import names_of
@@ -25,30 +25,32 @@ from ..._async.iterators import AsyncMatches
 from ..._async.key_spaces import AsyncKeySpace, IndexForm, Options
 from ..._async.queries import AsyncQuery
 from ..._async.sender import sender_of
+from ..._async.transact import AsyncTransaction
 from ..._async.transaction_queries import TransactionSelection
-from ..._core.declared_indexes import DeclaredIndex, definition_of, field_texts
+from ..._core.declared_indexes import field_texts
 from ..._core.model_mismatch import ModelMismatch
-from ..._core.outside_calls import running
 from ..._core.record_changes import patched_value
 from ..._core.value_codecs import CODECS, Codec, Model, writer_of
-from ..._core.wire import CheckedFilter, cluster_delete_request
+from ..._core.wire import cluster_delete_request
+from ..._transport.channels import now_s
 from ...operations import (
     EDIT_NAMES,
     AggregateOptions,
+    Compare,
     CompareField,
     Filter,
+    Get,
     JsonOperand,
     Patch,
     QueryOptions,
     branch_of,
     relation_of,
 )
-from ...results import Match, Record, ValueCount
+from ...results import Match, Record, TransactionResult
 from ..options import check_options
-from ..queries.continued_filters import ContinuedFilter
 from ..queries.filters import stored_filter
 from ..queries.operands import meant_by, stored_operand
-from ..queries.selections import LOAD_ERRORS, ModelFilter, PlannedSelection, indexed_fields
+from ..queries.selections import LOAD_ERRORS, ModelFilter
 from ..schema.descriptors import FieldDescriptor, descriptor_at, descriptor_of
 from ..schema.keys import KeyType
 from ..schema.loading import load_model
@@ -58,6 +60,7 @@ from ..schema.pydantic_versions import check_pydantic_version
 from ..schema.shards import CollectionKeys
 from ..unknown_fields import GivenObject
 from ..view_notation import (
+    IndexFieldForm,
     ViewAggregation,
     check_exists,
     field_at,
@@ -69,10 +72,9 @@ from ..view_notation import (
 )
 from ..writes.patches import ModelPatch
 from ..writes.writer import ModelWriter
-from .collection_indexes import AsyncCollectionIndexes
-from .collection_matches import count_tested, count_values, delete_selected, keep_matches, records_of, selected_entries
-from .collection_queries import stored_query
+from .index_lookups import AsyncLookup
 from .model_spaces import CONDITIONS, AsyncModelSpace, ttl_options
+from .view_indexes import AsyncViewIndexes, AsyncViewLookup
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import Measures
@@ -83,6 +85,9 @@ if TYPE_CHECKING:
 JSON_TYPES = (Any, object, dict, list, str, int, float, bool, NoneType, Literal)
 RELATIONS = {"<": "$lt", "<=": "$lte", ">": "$gt", ">=": "$gte", "==": "$eq", "!=": "$ne"}
 AS_STORED = 'To work with what is stored, make this call on with_codec("json")'
+MAY_BE_MISREAD = "may be stored otherwise than the model shows it, as with a default, so the client must compare it"
+NO_VERSION = 2**63 - 1
+"""No record has it, so a comparison with it fails until the client has seen the record."""
 
 
 def typed_space_of(client: "AsyncClient", prefix: bytes, codec: Codec[Model]) -> AsyncKeySpace[Model]:
@@ -128,6 +133,22 @@ class LoadedPatch:
     given: Patch
 
 
+@dataclass(frozen=True, slots=True)
+class DoubtfulComparison:
+    """A comparison of a `field` that a record may lack or spell otherwise. `wanted` is its meaning for the objects."""
+
+    sent: CompareField
+    field: FieldDescriptor
+    wanted: ModelFilter
+
+    def holds_for(self, record: Record) -> bool:
+        holds = self.wanted.matches(record)
+        has_one_type = not self.field.may_be_array and len(self.field.classes) == 1
+        if not has_one_type and holds != holds_on_nodes(self.sent, record.value):  # a filter takes any type or element
+            raise self.field.error(f"has several types, and {format_key(record.key)} is in doubt: use transaction()")
+        return holds
+
+
 class ViewKeys(CollectionKeys):
     is_of_view = True
 
@@ -140,7 +161,7 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         self.keys = ViewKeys(model=model, prefix=prefix, key_type=KeyType(bytes))
 
     @cached_property
-    def indexes(self) -> "AsyncViewIndexes":  # type: ignore[override]
+    def indexes(self) -> AsyncViewIndexes:  # type: ignore[override]
         return AsyncViewIndexes(client=self.client, keys=self.keys, index_prefix="")
 
     @cached_property
@@ -179,21 +200,16 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
     def aggregation_of(self, **arguments: Any) -> ViewAggregation:
         return ViewAggregation(model=self.model, **arguments)
 
-    def checked(self, options: Options) -> Any:
-        """Translates the filter of a lookup for the nodes."""
-        refuse_projection(self.keys.model, options)
-        if isinstance(given := options.get("filter"), CheckedFilter | None):  # it has been translated
-            return options
-        return {**options, "filter": self.filter_of(given).sent}
-
-    def index_forms(self, fields: Iterable[str] | None, filter: Filter | None) -> list[IndexForm]:
+    def index_forms(
+        self, fields: Iterable[str] | None, filter: Filter | None, rules: int | None = None
+    ) -> list[IndexForm]:
         """An index of an earlier release lacks the model's defaults, and has the filter as it was given."""
         texts = None if fields is None else field_texts(fields)
-        best, plain = (
-            texts and [index_field(self.model, each, with_old_records=flag) for each in texts] for flag in (True, False)
-        )
         stored = stored_filter(self.model, own_filter(self.model, filter)) if filter else filter
-        return [(best, stored), (plain, stored), *([(plain, filter)] if filter else [])]
+        kinds = list(IndexFieldForm) if rules is None else [IndexFieldForm.ORDERED]  # earlier rules know no defaults
+        forms = [(texts and [index_field(self.model, each, form) for each in texts], stored) for form in kinds]
+        forms += [(texts, stored), (forms[-1][0], filter), (texts, filter)]
+        return [each for at, each in enumerate(forms) if each not in forms[:at]]
 
     def range_to_delete(self, options: Options, dry_run: bool) -> dict[str, Any]:
         """Refuses all keys of the cluster, as the client would if the nodes could evaluate the filter."""
@@ -227,59 +243,23 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         space = self._within(options)
         return await space.patch_objects(self._own(filter), changes, {**options, "prefix": b""})
 
-    # Lookups. The index selects by its own entries, and only the filter is about the objects.
+    # Lookups
+
+    def lookup(self, name: str, value: Any, options: Options) -> AsyncLookup:
+        refuse_projection(self.keys.model, options)
+        # A lookup's prefix is that of a value.
+        space: AsyncModelSpace[Model, bytes] = self._within({**options, "prefix": b""})
+        return AsyncViewLookup(space=space, name=name, value=value, options=options)
 
     def find(self, name: str, value: Any, given: Options) -> AsyncMatches[Any]:
-        token = given.get("page_token")
-        continued = ContinuedFilter(model=self.model, given=given.get("filter"), token=token)
-        wanted = self.filter_of(continued.given)
-        matches = super().find(name, value, {**given, "filter": wanted.sent, "page_token": None})
-        matches._pages.origin = None if continued.given is None else continued
-        matches._pages.begin(token, self.prefix)
-        keep_matches(wanted, matches._pages)
+        matches, wanted = self.candidates(name, value, given)
 
         def tested(match: Match) -> Match[Any] | None:
             found = self.decoded_match(match)
             return found if wanted.holds_for(found.record.value, match.record) else None
 
-        if wanted.checks_objects:
-            matches._converted(tested)
+        matches._converted(tested)
         return matches
-
-    def _lookup(self, name: str, value: Any, options: Options) -> tuple[dict[str, Any], ModelFilter]:
-        """Returns the client's arguments for the candidates of a lookup, and the test of their objects."""
-        wanted = self.filter_of(options.get("filter"))
-        return {**options, "name": name, "value": value, "filter": wanted.sent}, wanted
-
-    async def count_matches(self, name: str, value: Any, given: Options) -> int:
-        query, wanted = self._lookup(name, value, given)
-        count = partial(self.client.namespace(self.prefix, require_separator=False).count_matches, **query)
-        if wanted.is_plain:
-            return await count()
-        entries = partial(selected_entries, self.client, False, query, self.prefix)
-        return await count_tested(wanted, lambda text: count(filter=text), lambda: records_of(entries()))
-
-    async def count_by_value(self, name: str, value: Any, given: Options) -> list[ValueCount]:
-        query, wanted = self._lookup(name, value, given)
-        count = partial(self.client.namespace(self.prefix, require_separator=False).count_by_value, **query)
-        if wanted.is_plain:
-            return await count()
-        return await count_values(
-            partial(selected_entries, self.client, False, query, self.prefix), value, wanted, count
-        )
-
-    async def delete_matches(self, name: str, value: Any, options: Options) -> int:
-        query, wanted = self._lookup(name, value, options)
-        wanted.check_for_changes()
-        if wanted.is_plain:
-            return await self.client.delete_matches(key_prefix=self.prefix, **query)
-        # The nodes refuse a wrong index. A record that has changed may have left it, and is up to the next pass.
-        await self.client.delete_matches(key_prefix=self.prefix, **{**query, "dry_run": True})
-
-        def is_meant(found: Record, present: Record) -> bool:
-            return found.version == present.version and wanted.matches(present)
-
-        return await delete_selected(self.client, self.prefix, query, wanted, is_meant, can_move=True)
 
     # Operations that the cluster executes without the model
 
@@ -383,26 +363,59 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         field.check_is_stored()
         return field
 
-    async def check_transaction(self, parts: Sequence[Any], timeout: Duration | None) -> None:
-        """Reads the records whose compared field the nodes may misread, and those that are taken for other records."""
-        doubtful, foreign = [], []
-        for each in parts:
-            if isinstance(each, Patch | CompareField) and self._is_foreign(each):
-                foreign.append(each)
-            elif isinstance(each, CompareField):
+    async def commit(
+        self, whole: AsyncTransaction, comparisons: Sequence[Any], operations: Sequence[Any], options: Options
+    ) -> TransactionResult:
+        parts = [each for each in (*comparisons, *operations) if isinstance(each, Patch | CompareField)]
+        if foreign := list(filter(self._is_foreign, parts)):
+            await self._check_are_foreign(foreign, options.get("timeout"))
+        if not (doubtful := dict(self._doubtful(comparisons))):
+            return await whole.commit(**options)
+        if whole._writes_otherwise:
+            field = doubtful[min(doubtful)].field
+            raise field.error(f"{MAY_BE_MISREAD}, and `otherwise` could write by mistake: use transaction()")
+        return await self._commit_in_doubt(whole, doubtful, options)
+
+    async def _commit_in_doubt(
+        self, whole: AsyncTransaction, doubtful: Mapping[int, DoubtfulComparison], options: Options
+    ) -> TransactionResult:
+        """Lets the client judge a comparison whose record the nodes misread, on condition of that record's version.
+
+        A comparison that holds on the nodes has found its field in the usual form. One that fails may have missed a
+        default or another spelling, so the other branch also reads its record, at the same moment.
+        """
+        # The client's verdicts: the version of a record for which the comparison holds.
+        versions = {at: NO_VERSION for at, each in doubtful.items() if each.wanted.doubts is None}
+        deadline = now_s() + sender_of(self.client).core.call_timeout_s(options.get("timeout"))
+        while True:
+            if versions and options.get("request_id") is not None:
+                problem = f"{MAY_BE_MISREAD}, and a request_id covers only one request: omit it, and use resolve()"
+                raise doubtful[min(versions)].field.error(problem)
+            attempt = whole._replacing({at: Compare(doubtful[at].sent.key, version=it) for at, it in versions.items()})
+            done = await attempt.otherwise(*(Get(each.sent.key) for each in doubtful.values())).commit(**options)
+            if done.succeeded:
+                return done
+            results, records = done.results[: -len(doubtful)], done.results[-len(doubtful) :]
+            misread = {}
+            for (at, each), record in zip(doubtful.items(), records, strict=True):
+                if not isinstance(record, Record) or not each.holds_for(record):
+                    return TransactionResult(False, results)
+                if versions[at] != record.version if at in versions else not holds_on_nodes(each.sent, record.value):
+                    misread[at] = record.version
+            if not misread:  # another comparison has failed
+                return TransactionResult(False, results)
+            if now_s() >= deadline:
+                raise error_for(Reason.TIMED_OUT, "other writes keep changing a compared record; nothing was changed")
+            versions |= misread
+
+    def _doubtful(self, comparisons: Sequence[Any]) -> Iterator[tuple[int, DoubtfulComparison]]:
+        for position, each in enumerate(comparisons):
+            if isinstance(each, CompareField) and not self._is_foreign(each):
                 field, operand = self._compared_field(each), each.operand
                 condition = {"$nin": [operand, None]} if each.operator == "!=" else {RELATIONS[each.operator]: operand}
                 wanted = ModelFilter(model=self.model, given={field.path: condition})
                 if not wanted.is_plain or operand is None or has_substitutes(field):
-                    doubtful.append((self._whole_comparison(each), field, wanted))
-        keys = [comparison.key for comparison, _, _ in doubtful]
-        if foreign:
-            await self._check_are_foreign(foreign, timeout)
-        records = await self.client.get_many(keys, timeout=timeout) if keys else []
-        for (comparison, field, wanted), record in zip(doubtful, records, strict=True):
-            if record is not None and wanted.matches(record) != holds_on_nodes(comparison, record.value):
-                problem = f"is not stored in {format_key(record.key)} as the model shows it, as with a default"
-                raise field.error(f"{problem}, so the nodes would misjudge the comparison: use transaction()")
+                    yield position, DoubtfulComparison(self._whole_comparison(each), field, wanted)
 
     async def _check_are_foreign(self, parts: Sequence[Patch | CompareField], timeout: Duration | None) -> None:
         """Refuses an unknown field for a record that loads, and has only the fields of the model."""
@@ -419,45 +432,6 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         except LOAD_ERRORS:
             return False
         return isinstance(members := parsed(stored), dict) and bool(members) and all(map(self._has_field, members))
-
-
-class AsyncViewIndexes(AsyncCollectionIndexes):
-    """Also uses an index that lacks the conversion of a field, as those of the client and of 0.12.0 do.
-
-    It serves a number unless it has text in that field, which the model might read as the number. That takes another
-    lookup for each call. It serves a date or a UUID only if the filter gives the text that the model writes.
-    """
-
-    routing: Options = MappingProxyType({})
-    """The `hash_tag` and the `consistency` of the call, so that the other lookup needs no further partition."""
-
-    async def _served(
-        self, selection: PlannedSelection, listed: Sequence[DeclaredIndex], timeout: Duration | None
-    ) -> PlannedSelection:
-        chosen = await super()._served(selection, listed, timeout)
-        as_written: list[str] = []
-        for index in (each for each in listed if each.id in chosen.assumed_indexes):
-            fields = indexed_fields(self._keys.model, index)
-            for at, (field, read) in enumerate(zip(fields, definition_of(index).fields, strict=True)):
-                if not field or read.conversion or field.path in as_written or not chosen.differs_as_written(field):
-                    continue
-                if not field.has_number_strings or await self._finds_none(
-                    chosen.with_text_in(index, at, as_written), timeout
-                ):
-                    as_written.append(field.path)
-        return chosen.translated_for(msgspec.structs.replace(chosen.index_use, as_written=as_written or ()))
-
-    async def _finds_none(self, wanted: str, timeout: Duration | None) -> bool:
-        """Whether an index shows that no record matches."""
-        prefix = self._keys.indexed_prefix
-        try:
-            with running(None):  # the lookup is no part of a transaction
-                query = stored_query(self._client, filter=wanted, prefix=prefix, timeout=timeout, **self.routing)
-                return not await query.exists()
-        except RingholdError as error:
-            if error.reason not in (Reason.INDEX_NEEDED, Reason.INDEX_NOT_READY):
-                raise
-            return False
 
 
 def first_names(operation: Patch | CompareField) -> list[str]:

@@ -1,15 +1,8 @@
 # Written by `make client` from _async/collection.py: change that module instead.
-"""Records as objects of a model. See docs/guide/models.md.
-
-A *whole key* includes the collection's prefix. `wanted` is a call's `ModelFilter`. If it `is_plain`, the nodes evaluate
-it alone. Otherwise they select candidates, and the client tests their objects (collection_matches.py).
-"""
+"""Records as objects of a model. See docs/guide/models.md."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
 from copy import copy
-from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, overload
 
 from ringhold.api.errors import (
@@ -26,14 +19,12 @@ from ringhold.core.language.arguments import (
     check_int,
     wrong_type,
 )
-from ringhold.core.language.indexes.conversions import Conversion
 
 from ..._blocking.iterators import Results
 from ..._blocking.queries import Query
 from ..._blocking.records import RecordStore
 from ..._blocking.sender import sender_of
 from ..._blocking.watch import Watch
-from ..._core.call_rules import values_in
 from ..._core.declared_indexes import DeclaredIndex
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.pages import DEFAULT_PAGE_SIZE
@@ -53,16 +44,14 @@ from ...operations import (
     ResumableOptions,
     Set,
     SetOptions,
-    StartsWith,
     StreamOptions,
     Sums,
     Touch,
     UpdateOptions,
 )
-from ...results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
-from ..checks import RecordProblem, SelectedEntries
-from ..indexes.definitions import ModelIndex, ModelSelection
-from ..indexes.times import covering_selection, ordering_times, selection_test
+from ...results import Key, QueryExplanation, Record, ValueCount, WithPrevious
+from ..checks import RecordProblem
+from ..indexes.definitions import ModelSelection
 from ..migrations import Migration, MigrationFunction, MigrationProgress, migration_failed
 from ..options import (
     ModelMatchOptions,
@@ -74,26 +63,12 @@ from ..options import (
     check_on_mismatch,
     check_options,
 )
-from ..queries.continued_filters import ContinuedFilter
-from ..queries.operands import is_indexed_as_shown
-from ..queries.selections import ModelFilter
-from ..schema.clock_gaps import NEAR_GAP
-from ..schema.computed import indexes_with_computed
-from ..schema.descriptors import descriptor_at
 from ..schema.keys import bound_text, text_order_error
 from ..schema.models import check_is_object, is_model, not_a_model
 from ..schema.pydantic_versions import check_pydantic_version
 from ..schema.shards import ShardedKeys, ShardValue, keys_of
 from ..writes.writer import ModelWriter, OnLoss
 from .collection_indexes import CollectionIndexes
-from .collection_matches import (
-    count_tested,
-    count_values,
-    delete_selected,
-    keep_matches,
-    records_of,
-    selected_entries,
-)
 from .migrations import PageMigration
 from .model_spaces import CollectionSpace
 
@@ -142,7 +117,6 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
             raise not_a_model(model)
         check_is_object(model)
         self.model = model
-        self._namespace = client.namespace(prefix, require_separator=False)
         writer = ModelWriter(model, on_loss)
         self._keys = keys_of(model, prefix, shard_key, key_type)
         self._indexes = CollectionIndexes(client=client, keys=self._keys, index_prefix=index_prefix)
@@ -161,7 +135,6 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
         shard: Collection[Model, Any, Any] = copy(self)
         shard._keys = self._sharded_keys().of_shard(value)
         shard.prefix = shard._keys.prefix
-        shard._namespace = self.client.namespace(shard.prefix, require_separator=False)
         shard._space = copy(self._space)
         shard._space.keys, shard._space.prefix = shard._keys, shard.prefix
         return shard
@@ -344,8 +317,7 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
         `function` may change its argument, and return it: each call gets an object of its own. The record keeps the
         fields that the model does not know.
         """
-        _, written = self._update(key, function, default, None, {"ttl": ttl, "timeout": timeout})
-        return self.codec.decode(written)
+        return self._update(key, function, default, None, {"ttl": ttl, "timeout": timeout})
 
     @overload
     def patch(
@@ -479,32 +451,8 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
         A change whose record or previous record does not fit raises ModelMismatch, and the watch can continue after it.
         With `on_mismatch` it is left out, and this function gets the error.
         """
-        check_on_mismatch(on_mismatch)
         self._keys.check_bounds(prefix)
-        if isinstance(key, AnyKey):
-            key = self.key(key).removeprefix(self.prefix)
-        entry: Any = None
-        if index is not None:
-            if not isinstance(index, tuple) or len(index) != 2:
-                raise wrong_type("index", 'a pair like ("by_city", "Paris")', index)
-            query, wanted = self._checked_query(*index, {"timeout": options.get("timeout")})
-            if not wanted.is_plain:
-                raise ModelMismatch(f"a field of {self.model.__name__} {NEAR_GAP}")
-            entry = (query["name"], query["value"])
-        watch = self._namespace.watch(key, prefix=prefix, index=entry, **options)
-        return watch._converted(lambda change: self._fitting_change(change, on_mismatch))
-
-    def _fitting_change(self, change: Change[Any], on_mismatch: OnMismatch) -> Change[Model, Key] | None:
-        if not change.key.startswith(self.prefix):
-            return None
-        loaded: dict[str, Any] = {}
-        for name, record in (("record", change.record), ("previous", change.previous)):
-            if record is not None:
-                loaded[name] = self._space.fitting(record, on_mismatch)
-                if loaded[name] is None:
-                    return None
-        key: Any = self._space.fitting_key(change.key, on_mismatch)
-        return None if key is None else cast("Change[Model, Key]", replace(change, key=key, **loaded))
+        return self._space.watch(key, prefix, {**options, "index": index}, check_on_mismatch(on_mismatch))
 
     def find(
         self,
@@ -527,26 +475,7 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
         """
         check_options(options, ModelQueryOptions.__optional_keys__ | {"limit"})
         on_mismatch = check_on_mismatch(options.pop("on_mismatch", None))
-        token = options.pop("page_token", None)
-        continued = ContinuedFilter(model=self.model, given=options.pop("filter", None), token=token)
-        wanted = ModelFilter(model=self.model, given=continued.given)
-        query, indexes = self._query(name, value, options, wanted)
-        self._require_current_computed(name, options, wanted)
-
-        found = self.client.find(limit=limit, with_records=True, **query, filter=wanted.sent)
-        found._pages.origin = None if continued.given is None else continued
-        matches = found._within(self._keys.indexed_prefix, token, lambda match: match)
-        keep_matches(wanted, matches._pages)
-        matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
-        matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
-
-        def check_order(page: list[Any]) -> None:
-            may_ascend = bool(self._indexes.named(name).definition.descending) or not options.get("descending")
-            has_later = may_ascend and bool(matches.next_page_token)
-            self._indexes.check_order(times, page, self.prefix, has_later=has_later, timeout=options.get("timeout"))
-
-        if times := ordering_times(self.model, self._indexes.named(name), query["value"]):
-            matches._after_each_page(check_order)
+        matches, wanted = self._space.candidates(name, value, {**options, "limit": limit})
         return matches._converted(lambda match: self._space.fitting(match.record, on_mismatch, wanted))
 
     def query(
@@ -593,27 +522,15 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
     ) -> int:
         """Returns the number of results of `find`. The nodes count them if they can evaluate the filter."""
-        query, wanted = self._checked_query(name, value, options)
-        self._indexes.check_key_type(self._keys, options.get("timeout"))
-        self._require_current_computed(name, options, wanted)
-        count = partial(self._namespace.count_matches, **query)
-        if wanted.is_plain:
-            return count()
-        entries = partial(selected_entries, self.client, self._is_one_value(name, query), query, self.prefix)
-        return count_tested(wanted, lambda text: count(filter=text), lambda: records_of(entries()))
+        check_options(options, ModelMatchOptions.__optional_keys__)
+        return self._space.count_matches(name, value, options)
 
     def count_by_value(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
     ) -> list[ValueCount]:
         """Works like `Client.count_by_value`. It returns index values, so an enum appears as its value."""
-        query, wanted = self._checked_query(name, value, options)
-        self._indexes.check_key_type(self._keys, options.get("timeout"))
-        self._require_current_computed(name, options, wanted)
-        count = partial(self._namespace.count_by_value, **query)
-        if wanted.is_plain:
-            return count()
-        entries = partial(selected_entries, self.client, self._is_one_value(name, query), query, self.prefix)
-        return count_values(entries, query["value"], wanted, count)
+        check_options(options, ModelMatchOptions.__optional_keys__)
+        return self._space.count_by_value(name, value, options)
 
     def delete_matches(
         self,
@@ -631,21 +548,8 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
         """
         if isinstance(cast("object", name), Mapping):
             raise TypeError('name must be an index name: to delete by a filter, use delete_range(prefix="", filter=…)')
-        query, wanted = self._checked_query(name, value, options)
-        wanted.check_for_changes()
-        self._indexes.before_query(options.get("timeout"), writes=True)
-        self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
-        entries = self._selected_entries(name, options, query)
-        if wanted.is_plain and entries.is_plain:
-            return self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
-        return delete_selected(
-            self.client,
-            self.prefix,
-            {**query, "whole_index": whole_index, "dry_run": dry_run},
-            wanted,
-            partial(entries.is_to_be_deleted, wanted),
-            can_move=not self._is_one_value(name, query),
-        )
+        check_options(options, ModelMatchOptions.__optional_keys__)
+        return self._space.delete_matches(name, value, {**options, "whole_index": whole_index, "dry_run": dry_run})
 
     def patch_matches(
         self, filter: Filter, changes: Mapping[str, object] | None = None, **options: Unpack[ResumableOptions]
@@ -668,70 +572,5 @@ class Collection(RecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard
         **options: Unpack[ModelMatchOptions],
     ) -> QueryExplanation:
         """Fetches the first page of `find`, with at most `limit` results, and returns how it was found."""
-        query, _ = self._checked_query(name, value, options)
-        return self.client.explain_query(limit=limit, descending=descending, **query)
-
-    def _query(
-        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions, tests: ModelFilter
-    ) -> tuple[dict[str, Any], AbstractSet[ModelIndex]]:
-        """Returns the client's arguments for a lookup, and its indexes. Adds to `tests` what these can't decide."""
-        index = self._indexes.named(name)
-        if not isinstance(where := options.get("where") or {}, Mapping):
-            raise wrong_type("where", "a mapping from the names of indexes", where)
-        conditions = {self._indexes.named(other): wanted for other, wanted in where.items()}
-        own = value if isinstance(value, NoDefault) else index.selection(value)
-        others = {other: other.selection(wanted) for other, wanted in conditions.items()}
-        query = {
-            **options,
-            "name": index.definition.name,
-            "value": covering_selection(index, own),
-            "where": {
-                other.definition.name: covering_selection(other, selection) for other, selection in others.items()
-            },
-        }
-        selected = [
-            (path, field, wanted)
-            for each, selection in [(index, own), *others.items()]
-            if isinstance(selection, tuple)
-            for (path, field), wanted in zip(each.fields.items(), selection, strict=False)
-        ]
-        for _, field, wanted in selected:
-            described = descriptor_at(self._keys.model, field.names)
-            values = [wanted.prefix] if isinstance(wanted, StartsWith) else values_in([wanted])
-            if not is_indexed_as_shown(described, values):
-                raise described.error(
-                    "is indexed as its serializer writes it, so the value of an object may not find it: use query(), "
-                    "or give the stored value to the client's own method"
-                )
-            if field.written.conversion is Conversion.DATETIME and (test := selection_test(self.model, field, wanted)):
-                tests.require(test)
-        # A caseless field finds the values of several shards.
-        by_path = [(path, wanted) for path, field, wanted in selected if not field.written.is_caseless]
-        if (hash_tag := self._keys.hash_tag(options.get("hash_tag"), by_path)) is not None:
-            query["hash_tag"] = hash_tag
-        return query, {index, *conditions}
-
-    def _is_one_value(self, name: str, query: Mapping[str, Any]) -> bool:
-        return self._indexes.named(name).is_one_value(query["value"])
-
-    def _selected_entries(self, name: str, options: ModelMatchOptions, query: Mapping[str, Any]) -> SelectedEntries:
-        others = map(self._indexes.named, options.get("where") or ())
-        selections = [(self._indexes.named(name), query["value"]), *zip(others, query["where"].values(), strict=True)]
-        return SelectedEntries(self.model, selections)
-
-    def _require_current_computed(self, name: str, options: ModelMatchOptions, wanted: ModelFilter) -> None:
-        """Makes `wanted` check computed fields against the objects, because an index has their stored values (P21)."""
-        model: type = self.model
-        if not indexes_with_computed(model).isdisjoint((name, *(options.get("where") or ()))):
-            wanted.require_current_computed()
-
-    def _checked_query(
-        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
-    ) -> tuple[dict[str, Any], ModelFilter]:
-        """Translates a lookup and checks its indexes: another index of the same name would select other records."""
         check_options(options, ModelMatchOptions.__optional_keys__)
-        wanted = ModelFilter(model=self.model, given=options.get("filter"))
-        query, indexes = self._query(name, value, options, wanted)
-        self._indexes.before_query(options.get("timeout"))
-        self._indexes.check_existence(indexes, options.get("timeout"))
-        return query | {"filter": wanted.sent}, wanted
+        return self._space.explain_query(name, value, options, limit=limit, descending=descending)

@@ -13,12 +13,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound, Reason, RingholdError, format_key
-from ringhold.core.language.arguments import Duration, NoDefault, check_bool, check_int, check_seconds
+from ringhold.core.language.arguments import Duration, NoDefault, Text, check_bool, check_int, check_seconds, wrong_type
 from ringhold.core.language.documents.edit_arguments import fill_new_ttl
 from ringhold.core.wire.hash_tags import tag_of
 
 from ..._blocking.diagnostics import Diagnostics
-from ..._blocking.iterators import Results
+from ..._blocking.iterators import Matches, Results
 from ..._blocking.key_spaces import KeySpace, Options
 from ..._blocking.match_patches import MatchPatches
 from ..._blocking.queries import Query
@@ -26,6 +26,7 @@ from ..._blocking.run import read_and_write
 from ..._blocking.sampler import Scope
 from ..._blocking.sender import sender_of
 from ..._blocking.transaction_queries import TransactionSelection
+from ..._blocking.watch import Watch
 from ..._core.match_patches import PatchRun, check_filter, request_without_edits
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.query_pages import criteria_of, query_request
@@ -34,13 +35,13 @@ from ..._core.wire import CheckedFilter
 from ..._core.zone_advice import with_model_remedy
 from ..._transport.channels import now_s
 from ...operations import Filter, Increment, Patch, check_patch_ttl, checked_ttl_ms, literal_ttl
-from ...results import Key, Record
+from ...results import Key, QueryExplanation, Record, ValueCount
 from ..checks import SelectedEntries
 from ..options import OnMismatch
 from ..queries.continued_filters import ContinuedFilter
 from ..queries.orders import ModelOrder
 from ..queries.selections import ModelFilter, PlannedSelection
-from ..schema.clock_gaps import SKIPPED
+from ..schema.clock_gaps import NEAR_GAP, SKIPPED
 from ..schema.loading import load_model
 from ..schema.shards import CollectionKeys
 from ..unknown_fields import GivenObject
@@ -56,6 +57,7 @@ from .collection_matches import (
     pages_of,
 )
 from .collection_queries import ModelSource, PlannedCalls, PlannedPages, run_planned
+from .index_lookups import CollectionLookup, Lookup
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import Measures
@@ -103,7 +105,7 @@ class ModelSpace(KeySpace[Model, Key], ABC):
 
     def fitting_key(self, whole_key: bytes, on_mismatch: OnMismatch) -> Key | None:
         try:
-            return cast("Key", self.keys.own(whole_key))
+            return self.own_key(whole_key)
         except ModelMismatch as error:
             if on_mismatch is None:
                 raise
@@ -239,7 +241,7 @@ class ModelSpace(KeySpace[Model, Key], ABC):
         def run_pages(chosen: PlannedSelection) -> int:
             check_readings(wanted, partial(calls.candidates, chosen))
             request.criteria.filter = chosen.criteria()["filter"]
-            request.criteria.assumed_indexes[:] = chosen.assumed_indexes
+            chosen.fill(request.criteria)
             return MatchPatches(
                 client=self.client, request=request, options=options, key_prefix=self.prefix, by_model=by_model
             ).run()
@@ -344,7 +346,7 @@ class ModelSpace(KeySpace[Model, Key], ABC):
             criteria = criteria_of(
                 wanted.sent or CheckedFilter("{}"), selection.prefix, options.get("hash_tag"), allow_scan
             )
-            criteria.assumed_indexes[:] = chosen.assumed_indexes
+            chosen.fill(criteria)
             fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
             result = aggregate_in_nodes(wanted, asked, fetch)
             if result is None or has_equal_groups(result):
@@ -357,6 +359,50 @@ class ModelSpace(KeySpace[Model, Key], ABC):
 
         self.indexes.check_key_type(self.keys, timeout)
         return run_planned(self.indexes, selection, compute, timeout)
+
+    # Lookups
+
+    @abstractmethod
+    def lookup(self, name: str, value: Any, options: Options) -> Lookup: ...
+
+    def candidates(self, name: str, value: Any, given: Options) -> tuple[Matches[Any], ModelFilter]:
+        """Returns the stored matches of a `find`, and the filter that their objects must pass."""
+        options = dict(given)
+        token = options.pop("page_token", None)
+        continued = ContinuedFilter(model=self.keys.model, given=options.get("filter"), token=token)
+        lookup = self.lookup(name, value, {**options, "filter": continued.given})
+        lookup.require_current_computed()
+        matches = lookup.found(self.keys.indexed_prefix)
+        matches._pages.origin = None if continued.given is None else continued
+        matches._pages.begin(token, self.keys.indexed_prefix)
+        keep_matches(lookup.wanted, matches._pages)
+        lookup.check_pages(matches)
+        return matches, lookup.wanted
+
+    def count_matches(self, name: str, value: Any, given: Options) -> int:
+        return self.lookup(name, value, given).count()
+
+    def count_by_value(self, name: str, value: Any, given: Options) -> list[ValueCount]:
+        return self.lookup(name, value, given).count_by_value()
+
+    def delete_matches(self, name: str, value: Any, options: Options) -> int:
+        selecting = dict(options)
+        whole_index, dry_run = (check_bool(each, selecting.pop(each)) for each in ("whole_index", "dry_run"))
+        return self.lookup(name, value, selecting).delete(whole_index=whole_index, dry_run=dry_run)
+
+    def explain_query(self, name: str, value: Any, options: Options, **page: Any) -> QueryExplanation:
+        (lookup := self.lookup(name, value, options)).check()
+        return self.client.explain_query(lookup.name, lookup.value, **page, **lookup.options)
+
+    def watch(self, key: Any, prefix: Text | None, options: Options, on_mismatch: OnMismatch) -> Watch[Model, Key]:
+        if (index := options.get("index")) is not None:
+            if not isinstance(index, tuple) or len(index) != 2:
+                raise wrong_type("index", 'a pair like ("by_city", "Paris")', index)
+            (lookup := self.lookup(index[0], index[1], {"timeout": options.get("timeout")})).check()
+            if not lookup.wanted.is_plain:
+                raise ModelMismatch(f"a field of {self.keys.model.__name__} {NEAR_GAP}")
+            options = {**options, "index": (lookup.name, lookup.value)}
+        return super().watch(key, prefix, options, on_mismatch)
 
 
 class CollectionSpace(ModelSpace[Model, Key]):
@@ -372,6 +418,9 @@ class CollectionSpace(ModelSpace[Model, Key]):
 
     def key(self, key: Any) -> bytes:
         return self.keys.whole(key)
+
+    def own_key(self, whole_key: bytes) -> Key:
+        return cast("Key", self.keys.own(whole_key))
 
     def loaded(self, whole_key: bytes, stored: bytes) -> Model:
         return cast("Model", self.keys.loaded(whole_key, stored))
@@ -390,6 +439,9 @@ class CollectionSpace(ModelSpace[Model, Key]):
 
     def patch_of(self, changes: Any, edits: Options) -> ModelPatch:
         return ModelPatch(writer=self.writer, changes=changes, amounts=edits.get("add"), edits=edits)
+
+    def lookup(self, name: str, value: Any, options: Options) -> Lookup:
+        return CollectionLookup(space=self, name=name, value=value, options=options)
 
     def before_write(self, *whole_keys: bytes) -> None:
         self.indexes.before_write(whole_keys)

@@ -90,23 +90,23 @@ def _is_composite(operand: Any) -> bool:
     return isinstance(operand, ARRAYS) or (isinstance(operand, Mapping) and operand.keys().isdisjoint(EXTENDED_JSON))
 
 
-def _conditions(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+def conditions_in(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     for name, condition in given.items():
         if name in ("$and", "$or"):
             for part in condition:
-                yield from _conditions(part)
+                yield from conditions_in(part)
         else:
             yield name, condition
 
 
 def tested_paths(given: Mapping[str, Any]) -> Iterator[str]:
     """The fields that have a condition, without those inside `$elemMatch`."""
-    return (name for name, _ in _conditions(given))
+    return (name for name, _ in conditions_in(given))
 
 
 def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
     """The fields whose conditions the first field of an index may serve."""
-    for name, condition in _conditions(given):
+    for name, condition in conditions_in(given):
         operators = operators_of(condition)
         if any(operators.get(each) is not None for each in NARROWING) and None not in operators.get("$in", ()):
             yield name
@@ -123,7 +123,7 @@ def is_searched(fields: Iterable[str], narrowed: Collection[str]) -> bool:
 
 def paths_with_none(given: Mapping[str, Any]) -> Iterator[str]:
     """The fields whose conditions select None. An index has entries for that in all fields but its first."""
-    for name, condition in _conditions(given):
+    for name, condition in conditions_in(given):
         operators = operators_of(condition)
         if operators.get("$eq", True) is None or None in operators.get("$in", ()) or not operators.get("$exists", True):
             yield name

@@ -8,6 +8,7 @@ both bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidReq
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import date
 from decimal import Decimal
 from itertools import dropwhile
 from typing import Any
@@ -150,7 +151,9 @@ class Translation:
     array: FieldDescriptor | None = None
     is_negated: bool = False
     is_as_written: bool = False
-    """Whether operands stay as they are given, without conversions, if that is how the model writes them."""
+    """Whether operands are plain numbers and strings, as an index without conversions compares them."""
+    is_by_stored_name: bool = False
+    """Whether defaults and earlier names are left out, as in an index that lacks them."""
 
     def of_filter(self, given: Any) -> Any:
         if not isinstance(given, Mapping):
@@ -178,6 +181,8 @@ class Translation:
 
     def _steps_to(self, field: FieldDescriptor) -> list[Step]:
         """The steps of a field, with its default as an index has it. That may lie in the default of a parent."""
+        if self.is_by_stored_name:
+            return [replace(it, names=(it.written_name or it.names[0],), default=Default.NONE) for it in field.steps]
         return [
             replace(it, default=as_declared(it.default, field.kinds)) if it.has_default else it for it in field.steps
         ]
@@ -203,8 +208,9 @@ class Translation:
             return stored
         if isinstance(meant, int | float) and math.isfinite(meant) and Decimal not in field.classes:
             return meant
-        is_text = field.kinds in ([UUID], [Exact.date]) and type(meant) is field.kinds[0]
-        return given if is_text and given == str(meant) else stored
+        if isinstance(given, str) and isinstance(meant, UUID | date | Decimal):
+            return given
+        return str(meant) if field.kinds in ([UUID], [Exact.date]) and type(meant) is field.kinds[0] else stored
 
     def _argument(self, field: FieldDescriptor, name: str, given: Any) -> Any:
         if name in BOUNDS or name in ("$eq", "$ne", "$prefix"):

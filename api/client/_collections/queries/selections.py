@@ -8,7 +8,7 @@ Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
@@ -20,6 +20,7 @@ from uuid import UUID
 import msgspec
 
 from ringhold.api.errors import InvalidRequest, format_key
+from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria
 from ringhold.core.language.filters.conditions import operands_in
 from ringhold.core.language.filters.parsing import ConditionParser, parse_filter
 from ringhold.core.language.filters.python_patterns import without_dialects
@@ -477,6 +478,10 @@ class IndexUse(msgspec.Struct, array_like=True, frozen=True):
     """See `certain_paths`."""
     as_written: Sequence[str] = ()
     """The fields that a view's indexes have without their conversions, and so only as the model spells them."""
+    by_stored_name: Sequence[str] = ()
+    """Those that they have without the model's defaults or earlier names."""
+    scans: bool = False
+    """Whether the call reads all records, because such an index would miss one."""
 
 
 class PlannedSelection:
@@ -495,7 +500,7 @@ class PlannedSelection:
         self._order_by = order_by
         self._model = model = keys.model
         self._lookup = lookup = None if order_by else lookup_in(model, given)
-        self._given = written = checked_filter(given) if lookup is None else lookup.given
+        self.given = written = checked_filter(given) if lookup is None else lookup.given
         narrowed = set(narrowed_paths(written)) if order_by else ()
         self.order = ModelOrder(model=model, order_by=order_by, narrowed=narrowed)
         self.prefix = keys.indexed_prefix
@@ -522,11 +527,12 @@ class PlannedSelection:
         )
 
     def _translate(self, use: IndexUse) -> None:
-        model, written, lookup = self._model, self._given, self._lookup
+        model, written, lookup = self._model, self.given, self._lookup
         self.index_use = use
         self.assumed_indexes = tuple(sorted(set(use.assumed_ids)))
         texts = [text for each in use.indexes for text in each.filters]
-        if lookup is not None and use.indexes and not texts and not use.adds_shard_key and not use.as_written:
+        is_plainer = use.as_written or use.by_stored_name
+        if lookup is not None and use.indexes and not texts and not use.adds_shard_key and not is_plainer:
             check_case(model, lookup.field.path, lookup.value)
             self.filter = ModelFilter(model=model, given=written, lookup=lookup)
             return
@@ -540,9 +546,9 @@ class PlannedSelection:
         self.filter = ModelFilter(model=model, given=written, scope=scope, further=further, certain=use.certain)
         if shard:
             self.filter.narrow(Translation(model).of_filter(shard))
-        if self._keys.is_of_view and (use.as_written or any(paths_without_none(written))):
-            indexed = {path for each in use.indexes for path in each.fields}
-            self.filter.narrow(for_indexes(model, written, indexed, use.as_written))
+        if self._keys.is_of_view and (is_plainer or any(paths_without_none(written))):
+            indexed = {*use.by_stored_name, *(path for each in use.indexes for path in each.fields)}
+            self.filter.narrow(for_indexes(model, written, indexed, use.as_written, use.by_stored_name))
         if any(descriptor_of(model, each).is_computed for each in self.order.paths):
             self.filter.require_current_computed()
         if use.not_none and use.not_none in paths_without_none(written):  # a page token can name any field
@@ -553,14 +559,14 @@ class PlannedSelection:
         keys = self._keys
         if not isinstance(keys, ShardedKeys) or keys.value is None:
             return {}
-        return {} if keys.shard_key.path in narrowed_paths(self._given) else {keys.shard_key.path: keys.value}
+        return {} if keys.shard_key.path in narrowed_paths(self.given) else {keys.shard_key.path: keys.value}
 
     def _declared_for_shard(self) -> list[list[str]]:
         """The paths of each index of the model that would serve the call if its filter had the omitted shard key."""
         if not (shard := self._shard_condition()):
             return []
         assert isinstance(self._keys, ShardedKeys)
-        declared = declared_for_shard(self._keys, {*self._narrowed, *paths_with_none(self._given)})
+        declared = declared_for_shard(self._keys, {*self._narrowed, *paths_with_none(self.given)})
         paths = [[each.removesuffix(CASELESS) for each in fields] for fields in declared]
         return [each for each in paths if each[0] in shard or each[0] in self._narrowed]
 
@@ -573,7 +579,7 @@ class PlannedSelection:
             if (paths := list(filter(None, _paths_of(self._model, index)))) not in self._shard_indexes:
                 continue
             filters = [index.filter] if index.filter else []
-            if not filters or PartialFilters(self._model, filters).required_by(self._given):
+            if not filters or PartialFilters(self._model, filters).required_by(self.given):
                 indexes.append(IndexedPaths(paths, filters))
                 assumed += [index.id] if filters or any(each.doubts() != [] for each in fields) else []
         if not indexes:
@@ -584,8 +590,8 @@ class PlannedSelection:
 
     def _path_for_not_none(self, indexes: Sequence[IndexedPaths]) -> str:
         """The field whose index serves `$ne: None`. That reads the whole index, so it is empty if another serves."""
-        paths = set(paths_without_none(self._given))
-        if not paths or {each.fields[0] for each in indexes}.intersection(narrowed_paths(self._given)):
+        paths = set(paths_without_none(self.given))
+        if not paths or {each.fields[0] for each in indexes}.intersection(narrowed_paths(self.given)):
             return ""
         usable = [each.fields[0] for each in _indexed_paths(self._model, (), paths) if not each.filters]
         return next((each for each in (*self.order.paths[:1], *usable) if each in usable), "")
@@ -593,7 +599,7 @@ class PlannedSelection:
     @property
     def depends_on_indexes(self) -> bool:
         """Whether the indexes that the cluster has can allow a narrower filter."""
-        return self.filter.is_widened or bool(self._shard_indexes) or (self._keys.is_of_view and bool(self._given))
+        return self.filter.is_widened or bool(self._shard_indexes) or (self._keys.is_of_view and bool(self.given))
 
     def served_by(self, undeclared: Sequence[DeclaredIndex], listed: Sequence[DeclaredIndex]) -> "PlannedSelection":
         """The translation for the indexes that the cluster has `listed`, of which the model lacks the `undeclared`."""
@@ -609,7 +615,7 @@ class PlannedSelection:
         use, keys = self._use_of(undeclared), self._keys
         if isinstance(keys, ShardedKeys) and (shard := self._shard_condition()):
             paths = {path for fields in declared_for_shard(keys, self._narrowed) for path in fields}
-            certain = certain_paths(keys, paths & {*shard, *narrowed_paths(self._given)}, listed)
+            certain = certain_paths(keys, paths & {*shard, *narrowed_paths(self.given)}, listed)
             assumed = [*use.assumed_ids, *filter(None, certain.values())]
             use = msgspec.structs.replace(use, assumed_ids=assumed, adds_shard_key=bool(certain), certain=[*certain])
         return self.translated_for(use)
@@ -629,22 +635,16 @@ class PlannedSelection:
     def may_use_index(self) -> bool:
         return bool(self.index_use.indexes) or self.index_use.adds_shard_key
 
-    def differs_as_written(self, field: FieldDescriptor) -> bool:
-        """Whether the conditions on a field select other records if only the model's spelling counts."""
-        if not (field.has_number_strings or field.kinds in ([UUID], [Exact.date])):
-            return False
-        usual, as_written = (for_indexes(self._model, self._given, [field.path], each) for each in ([], [field.path]))
-        return usual != as_written
+    @property
+    def request_key(self) -> Hashable:
+        """Equal for the translations that give the nodes the same request."""
+        return self.filter.sent, self.assumed_indexes, self.index_use.scans
 
-    def with_text_in(self, index: DeclaredIndex, position: int, as_written: Collection[str]) -> str:
-        """A filter for that index, which selects at least the matches that have text in one of its fields."""
-        *earlier, field = indexed_fields(self._model, index)[: position + 1]
-        assert field is not None
-        parts = [for_indexes(self._model, self._given, [each.path for each in earlier if each], as_written)]
-        if index.filter and PartialFilters(self._model, [index.filter]).required_by(self._given):
-            parts.append(dict(decoded_filter(index.filter)))
-        texts = Translation(self._model).of_steps((), field.steps, {"$gte": ""})
-        return text_of(all_of([*parts, texts]))
+    def fill(self, criteria: Criteria) -> None:
+        """Tells the nodes what this translation assumes of their indexes."""
+        criteria.assumed_indexes[:] = self.assumed_indexes
+        if self.index_use.scans:
+            criteria.allow_scan = True
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""
@@ -658,11 +658,11 @@ class PlannedSelection:
 
     def criteria_with_scan(self) -> dict[str, Any]:
         """Returns the `criteria` for a page token from a call with `allow_scan`."""
-        return PlannedSelection(keys=self._keys, given=self._given, order_by=self._order_by).criteria()
+        return PlannedSelection(keys=self._keys, given=self.given, order_by=self._order_by).criteria()
 
     def in_own_terms(self, message: str) -> str:
         """Rewrites a node's message about a missing index, with advice for the model in place of commands."""
-        if (parsed := MissingIndexMessage.parse(message, filter_has_or="$or" in str(self._given))) is None:
+        if (parsed := MissingIndexMessage.parse(message, filter_has_or="$or" in str(self.given))) is None:
             return message
         if parsed.is_about_filter:  # as for a count, which an index of only the order would not serve
             return f"{parsed.reason}. {self.advice(needs_order=False)}"
@@ -678,7 +678,7 @@ class PlannedSelection:
 
     def _advice_for_none(self, path: str) -> str:
         """Says how to exclude records without a value. `$ne: None` helps only where `_narrow_by_not_none` applies."""
-        is_narrowed = self.prefix != self._keys.indexed_prefix or any(narrowed_paths(self._given))
+        is_narrowed = self.prefix != self._keys.indexed_prefix or any(narrowed_paths(self.given))
         if self._may_scan or is_narrowed or not condition_for_not_none(self._model, path):
             return f"give {path} a value or a range in the filter"
         return f'the filter needs {{{json.dumps(path)}: {{"$ne": None}}}}'
@@ -688,15 +688,15 @@ class PlannedSelection:
         model = self._model
         if self.filter.unsent:
             return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
-        ranges = list(suggested_fields(self._given, (*ORDERS, "$prefix")))
-        equal = [*suggested_fields(self._given, ("$eq", "$in")), *islice(suggested_fields(self._given, ["$words"]), 1)]
+        ranges = list(suggested_fields(self.given, (*ORDERS, "$prefix")))
+        equal = [*suggested_fields(self.given, ("$eq", "$in")), *islice(suggested_fields(self.given, ["$words"]), 1)]
         last = self.order.named if self.order.named and (needs_order or equal) else ranges[:1]
         equal = [*self._shard_condition(), *equal] if equal or last else equal
         equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]
         fields = (*equal[: FIELDS_MAX - len(last)], *last)
         if not fields and not self._may_scan:
-            fields = tuple(path for path in paths_without_none(self._given) if condition_for_not_none(model, path))[:1]
-        if not fields and any(value is None for _, value in selected_values(self._given)):
+            fields = tuple(path for path in paths_without_none(self.given) if condition_for_not_none(model, path))[:1]
+        if not fields and any(value is None for _, value in selected_values(self.given)):
             return "To find None through an index, also filter on the value of another indexed field."
         if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
             return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
@@ -724,18 +724,24 @@ def _with_conversion(model: type, text: str, wanted: ModelFilter) -> str:
 
 
 def for_indexes(
-    model: type, given: Mapping[str, Any], indexed: Collection[str], as_written: Collection[str]
+    model: type,
+    given: Mapping[str, Any],
+    indexed: Collection[str],
+    as_written: Collection[str] = (),
+    by_stored_name: Collection[str] = (),
 ) -> Written:
     """The conditions of a filter that an index of the `indexed` paths can serve, without any widening."""
     parts: list[Written] = []
     for name, condition in given.items():
         if name in ("$and", "$or"):
-            parts.append({name: [for_indexes(model, each, indexed, as_written) for each in condition]})
+            parts.append({name: [for_indexes(model, each, indexed, as_written, by_stored_name) for each in condition]})
         elif name in indexed:
             operators = operators_of(condition).items()
             served = {it: each for it, each in operators if it in COMPARISONS or (it == "$ne" and each is None)}
             with suppress(NotStored):
-                translation = Translation(model, is_as_written=name in as_written)
+                translation = Translation(
+                    model, is_as_written=name in as_written, is_by_stored_name=name in by_stored_name
+                )
                 parts.append(translation.of_filter({name: served}) if served else {})
     return all_of(parts)
 

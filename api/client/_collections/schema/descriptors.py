@@ -127,6 +127,8 @@ class Step:
     is_computed: bool = False
     """Whether only the model's code knows the value of a record that lacks the name, as with a `default_factory`."""
     is_optional: bool = True
+    written_name: str = ""
+    """The one of the `names` that the model writes, unless the step is a position."""
 
     @property
     def has_default(self) -> bool:
@@ -267,6 +269,7 @@ class FieldDescriptor:
         has_default = default not in (Default.NONE, Default.UNKNOWN)
         return Step(
             names=tuple(map(escaped_name, names_read(field) if is_certain else [field.stored_name])),
+            written_name=escaped_name(field.stored_name),
             default=default,
             is_default_certain=default is not Default.UNKNOWN and _is_compared_alike(constant_default(field), field),
             has_value=is_certain and kinds == allowed and (field.is_required or has_default),
@@ -426,12 +429,12 @@ class FieldDescriptor:
         return _nested_under(self.steps[:-1], [{name: wanted} for name in last.names])
 
     def with_unknown_default(self) -> list[Written]:
-        return [
-            each
-            for depth, step in enumerate(self.steps)
-            if not step.is_default_certain
-            for each in _nested_under(self.steps[:depth], [dict.fromkeys(step.names, ABSENT)])
-        ]
+        unknown = [(depth, step) for depth, step in enumerate(self.steps) if not step.is_default_certain]
+        return [each for depth, step in unknown for each in self.without(depth, step.names)]
+
+    def without(self, depth: int, names: Sequence[str]) -> list[Written]:
+        """Filters for the records that have none of these names for one step of the path."""
+        return _nested_under(self.steps[:depth], [dict.fromkeys(names, ABSENT)])
 
     def written(self, value: Any) -> Any:
         """The JSON that the model writes for a value or an element. MISSING if that is unknown."""

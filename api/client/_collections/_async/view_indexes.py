@@ -1,0 +1,262 @@
+"""Lets a view of a model use an index that the model has not declared, after the probes of plain_indexes.py."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from types import MappingProxyType
+from typing import Any
+
+from msgspec.structs import replace
+
+from ringhold.api.errors import Incomplete, InvalidRequest, Reason, RingholdError
+from ringhold.core.language.arguments import Duration, NoDefault
+from ringhold.core.language.indexes.conversions import convert_text
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+
+from ..._async.iterators import AsyncMatches
+from ..._async.key_spaces import Options
+from ..._core.application_warnings import warn_application
+from ..._core.call_rules import values_in
+from ..._core.declared_indexes import DeclaredIndex, definition_of, is_understood
+from ..._core.outside_calls import running
+from ...operations import Between, StartsWith
+from ...results import ValueCount
+from ..indexes.definitions import NUMBERS
+from ..indexes.indexed_parts import paths_without_none, tested_paths
+from ..indexes.partial_indexes import PartialFilters
+from ..indexes.plain_indexes import (
+    PlainField,
+    filter_of_lookup,
+    left_out_by_filter,
+    misread_text,
+    plain_fields,
+    plain_fields_of_filter,
+    remedy,
+)
+from ..queries.conditions import decoded_filter
+from ..queries.filters import all_of, text_of
+from ..queries.selections import PlannedSelection, for_indexes, indexed_fields
+from ..schema.descriptors import Written
+from .collection_indexes import AsyncCollectionIndexes
+from .collection_queries import stored_query
+from .index_lookups import AsyncLookup, IsMeant
+
+
+class NeedsScan(Exception):
+    """No index serves a probe."""
+
+
+class AsyncViewIndexes(AsyncCollectionIndexes):
+    routing: Options = MappingProxyType({})
+    """The `hash_tag` and the `consistency` of the call, so that a probe needs no further partition."""
+
+    async def _served(
+        self, selection: PlannedSelection, listed: Sequence[DeclaredIndex], timeout: Duration | None
+    ) -> PlannedSelection:
+        """Also uses the plain fields whose probes an index serves. Another index may save the call a scan."""
+        chosen = await super()._served(selection, listed, timeout)
+        as_written: list[str] = []
+        for index in (each for each in listed if each.id in chosen.assumed_indexes):
+            for plain in self._tested_in(index, chosen):
+                if plain.field.path not in as_written and self._differs_as_written(plain, chosen.given):
+                    with suppress(NeedsScan):
+                        probe = self._spelling_probe(index, plain, chosen.given, as_written)
+                        if not probe or await self._first_key(index, probe, timeout) is None:
+                            as_written.append(plain.field.path)
+        return chosen.translated_for(replace(chosen.index_use, as_written=as_written or ()))
+
+    async def with_scans(self, selection: PlannedSelection, timeout: Duration | None) -> list[PlannedSelection]:
+        """Runs the remaining probes. The query then reads a plain index, or all records if that misreads one."""
+        listed = self._sender.recent_indexes.indexes
+        chosen = await self._served(selection, listed, timeout)
+        model, given, use = self._keys.model, chosen.given, chosen.index_use
+        as_written, by_stored_name = list(use.as_written), []
+        with_values = set(paths_without_none(given))
+        for index in self._undeclared_among(listed):
+            first = indexed_fields(model, index)[0]
+            if index.id not in chosen.assumed_indexes and not (first and first.path in with_values):
+                continue
+            for plain in self._tested_in(index, chosen):
+                path = plain.field.path
+                probes: list[tuple[Written | None, str]] = []
+                if path not in by_stored_name and (probe := plain.without_name(given)):
+                    by_stored_name.append(path)
+                    probes.append((probe, plain.lack(is_spelling=False)))
+                if path not in as_written and self._differs_as_written(plain, given):
+                    probes.append((self._spelling_probe(index, plain, given, as_written), plain.lack(is_spelling=True)))
+                    as_written.append(path)
+                if problem := await self.misreading(index, probes, timeout):
+                    warn_application(f"the query reads all records, which is slow, because {problem}")
+                    return [chosen.translated_for(replace(use, scans=True))]
+        return [chosen.translated_for(replace(use, as_written=as_written, by_stored_name=by_stored_name))]
+
+    def _tested_in(self, index: DeclaredIndex, chosen: PlannedSelection) -> list[PlainField]:
+        model, definition = self._keys.model, definition_of(index)
+        fields = [*plain_fields(model, definition.fields), *plain_fields_of_filter(model, definition)]
+        return [each for each in fields if each.field.path in tested_paths(chosen.given)]
+
+    def _differs_as_written(self, plain: PlainField, given: Mapping[str, Any]) -> bool:
+        paths = [plain.field.path]
+        usual, as_written = (for_indexes(self._keys.model, given, paths, each) for each in ((), paths))
+        return plain.read.conversion is not plain.whole.conversion and usual != as_written
+
+    def _spelling_probe(
+        self, index: DeclaredIndex, plain: PlainField, given: Mapping[str, Any], as_written: Sequence[str]
+    ) -> Written | None:
+        """Adds the conditions on the earlier fields and the filter of the index, so that it can serve the probe."""
+        if (probe := plain.spelled_otherwise(given)) is None:
+            return None
+        model = self._keys.model
+        earlier = [each.path for each in indexed_fields(model, index)[: plain.position] if each]
+        parts = [for_indexes(model, given, earlier, as_written), probe]
+        if index.filter and PartialFilters(model, [index.filter]).required_by(given):
+            parts.append(dict(decoded_filter(index.filter)))
+        return all_of(parts)
+
+    async def named_in_cluster(self, name: str, timeout: Duration | None, *, is_fresh: bool) -> DeclaredIndex | None:
+        """Returns the declared index, or None for the name of explicit entries. Lists the indexes only if need be."""
+        recent = self._sender.recent_indexes
+        await self.list_if_due(timeout)
+        is_known = any(each.name == name for each in recent.indexes) or recent.covers(name)
+        if is_fresh or not is_known:
+            await self.list_now(timeout)
+        found = next((each for each in recent.indexes if each.name == name), None)
+        if found is None and not is_known and await self._sampler(timeout).has_entries(name):
+            recent.note_covered(name)
+        return found if found and found.state != "DROPPING" and is_understood(found) else None
+
+    async def check_lookup(self, index: DeclaredIndex, selection: Sequence[Any], timeout: Duration | None) -> None:
+        """Raises InvalidRequest if the index misreads a record for this selection of its leading fields."""
+        model, definition = self._keys.model, definition_of(index)
+        probes = [(left_out_by_filter(model, definition), "the model's defaults or names in its filter")]
+        if fields := [each for each in plain_fields(model, definition.fields) if each.position < len(selection)]:
+            given = filter_of_lookup(model, definition, selection)
+            for at, plain in enumerate(fields):
+                if plain.is_text and any(type(it) in NUMBERS for it in values_in([selection[plain.position]])):
+                    cause = f"index {index.name!r} lacks {plain.lack(is_spelling=True)}, so it has only strings"
+                    raise InvalidRequest(Reason.INDEX_NEEDED, f"{cause}. {remedy(model, definition)}")
+                spelled = self._spelling_probe(index, plain, given, [each.field.path for each in fields[:at]])
+                probes += [(plain.without_name(given), plain.lack(is_spelling=False))]
+                probes += [(spelled, plain.lack(is_spelling=True))]
+        if problem := await self.misreading(index, probes, timeout):
+            raise InvalidRequest(Reason.INDEX_NEEDED, problem)
+
+    async def misreading(
+        self, index: DeclaredIndex, probes: Sequence[tuple[Written | None, str]], timeout: Duration | None
+    ) -> str | None:
+        """Runs probes, each given with what the index lacks. Explains the first record that one of them finds."""
+        model, definition = self._keys.model, definition_of(index)
+        for probe, lack in probes:
+            if probe is None:
+                continue
+            try:
+                key = await self._first_key(index, probe, timeout)
+            except NeedsScan:
+                if (key := await self._first_key(index, probe, timeout, allow_scan=True)) is None:
+                    slow = "so each such call first checks all records, which is slow"
+                    warn_application(f"index {index.name!r} lacks {lack}, {slow}. {remedy(model, definition)}")
+            if key is not None:
+                return misread_text(model, definition, lack, key)
+        return None
+
+    async def _first_key(
+        self, index: DeclaredIndex, probe: Written, timeout: Duration | None, *, allow_scan: bool = False
+    ) -> bytes | None:
+        prefix = max(self._keys.indexed_prefix, index.prefix, key=len)
+        options = {**self.routing, "prefix": prefix, "allow_scan": allow_scan, "timeout": timeout}
+        try:
+            with running(None):  # the probe is no part of a transaction
+                found = await stored_query(self._client, filter=text_of(probe), **options).first()
+        except RingholdError as error:
+            if allow_scan or error.reason not in (Reason.INDEX_NEEDED, Reason.INDEX_NOT_READY):
+                raise
+            raise NeedsScan from error
+        return None if found is None else found.key
+
+
+class AsyncViewLookup(AsyncLookup):
+    """A lookup in any index of the cluster, by its own values."""
+
+    _checks_counted_field = False
+    _counted: PlainField | None = None
+
+    async def check(self, *, is_fresh: bool = False) -> None:
+        """A listing that is not fresh may be a minute old. It is enough to let a read pass, but not to refuse it."""
+        indexes, options = self._space.indexes, self.options
+        assert isinstance(indexes, AsyncViewIndexes)
+        others = [(name, it if isinstance(it, tuple) else (it,)) for name, it in (options.get("where") or {}).items()]
+        try:
+            for name, selection in [(self.name, self._selection()), *others]:
+                index = await indexes.named_in_cluster(name, self._timeout, is_fresh=is_fresh)
+                if index is None or not overlap(index.prefix, self._space.prefix):
+                    continue
+                await indexes.check_lookup(index, selection, self._timeout)
+                if name == self.name:
+                    self._note_counted(definition_of(index))
+        except InvalidRequest as error:
+            if is_fresh or error.reason != Reason.INDEX_NEEDED:
+                raise
+            await self.check(is_fresh=True)
+        except Incomplete:
+            if not options.get("allow_partial"):
+                raise
+
+    def _selection(self) -> tuple[Any, ...]:
+        """What the call selects in each leading field. A field by which it counts is selected as a whole."""
+        options = self.options
+        given = (
+            self.value if isinstance(self.value, tuple) else () if self.value is NoDefault.NO_DEFAULT else (self.value,)
+        )
+        if options.get("prefix") is not None:
+            given = (*given, StartsWith(options["prefix"]))
+        elif not given or options.get("start") is not None or options.get("end") is not None:
+            given = (*given, Between(options.get("start"), options.get("end")))
+        elif self._checks_counted_field and self._counted_position() == len(given):
+            given = (*given, Between())
+        return given
+
+    def _note_counted(self, index: IndexDefinition) -> None:
+        position = min(self._counted_position(), len(index.fields) - 1)
+        fields = plain_fields(self._space.keys.model, index.fields)
+        self._counted = next((each for each in fields if each.position == position and each.is_text), None)
+
+    def check_pages(self, matches: AsyncMatches[Any]) -> None:
+        is_checked = False
+
+        async def check_once() -> None:
+            nonlocal is_checked
+            if not is_checked:
+                await self.check()
+                is_checked = True
+
+        matches._before_each_page(check_once)
+
+    async def count_by_value(self) -> list[ValueCount]:
+        """The spellings of one value in an index without a conversion count together, under the last of them."""
+        self._checks_counted_field = True
+        found = await super().count_by_value()
+        if (plain := self._counted) is None or plain.whole.conversion is None:
+            return found
+        counts: Counter[Any] = Counter()
+        spellings = {}
+        for value, count in found:
+            meant = value
+            with suppress(InvalidRequest):
+                meant = convert_text(value, plain.whole.conversion) if isinstance(value, str) else value
+            counts[meant] += count
+            spellings[meant] = value
+        return [ValueCount(spellings[meant], count) for meant, count in counts.items()]
+
+    async def _test_for_deleting(self, whole_index: bool) -> IsMeant | None:
+        await self.check(is_fresh=True)
+        if self.wanted.is_plain:
+            return None
+        # The nodes refuse a wrong index. A record that has changed may have left it, and is up to the next pass.
+        await self._stored.delete_matches(
+            self.name, self.value, {**self.options, "whole_index": whole_index, "dry_run": True}
+        )
+        return lambda found, present: found.version == present.version and self.wanted.matches(present)
+
+
+def overlap(one: bytes, other: bytes) -> bool:
+    return one.startswith(other) or other.startswith(one)
