@@ -14,7 +14,8 @@ from model.cluster import client_of
 from pydantic import AliasChoices, BaseModel, Field
 from support.virtual_time import virtual_time
 
-from ringhold import AnyOf, Between, Codec, InvalidRequest, RingholdWarning
+from ringhold import AnyOf, Between, Codec, Incomplete, InvalidRequest, RingholdWarning
+from ringhold.api.client._collections._async.view_indexes import AsyncViewIndexes
 
 GUEST = UUID("abcdef12-0000-0000-0000-00000000000a")
 
@@ -175,3 +176,31 @@ async def test_a_date_that_is_stored_as_a_time_and_a_decimal_among_strings_are_n
         await client.create_index("price", prefix="v/", fields=["price"])
         with pytest.raises(InvalidRequest, match="has only strings"):
             await visits.count_matches("price", VISIT.price)
+
+
+@virtual_time
+async def test_a_number_that_becomes_text_after_the_probe_is_not_missed(monkeypatch):
+    """The object matches throughout, so a read has it, and a delete does not end well without it."""
+    probe, writes = AsyncViewIndexes._first_key, []
+
+    async def before_a_write(indexes, *arguments, **options):
+        key = await probe(indexes, *arguments, **options)
+        if writes:
+            await client.set("v/1", writes.pop())
+        return key
+
+    async def raced(call):
+        await client.set("v/1", json.dumps(STORED))
+        writes.append(json.dumps(STORED | {"nights": "7"}))
+        return await call(visits.query({"nights": 7}))
+
+    monkeypatch.setattr(AsyncViewIndexes, "_first_key", before_a_write)
+    async with client_of() as client:
+        visits = await visits_of(client, ["nights"])
+        with pytest.warns(RingholdWarning, match="reads all records"):
+            assert [await raced(keys_of), await raced(lambda query: query.count())] == [b"1", 1]
+        with pytest.raises(Incomplete, match="may have been left out"):
+            await raced(lambda query: query.delete())
+        for call in lookups(visits, (7,)):
+            with pytest.raises((InvalidRequest, Incomplete), match="misreads the record"):
+                await raced(lambda _, call=call: call())

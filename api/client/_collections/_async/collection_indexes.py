@@ -221,6 +221,9 @@ class AsyncCollectionIndexes:
         """Returns the translations that take a scan. Only a view has any."""
         return []
 
+    async def repeat_probes(self, chosen: PlannedSelection, timeout: Duration | None, *, writes: bool) -> None:
+        """Raises if a record that a view's index misreads was stored between its probes and the end of the call."""
+
     def for_earlier_token(self, selection: PlannedSelection) -> PlannedSelection:
         """Returns the selection as 0.12.0 translates it for the recently listed indexes."""
         listed = self._sender.recent_indexes.indexes

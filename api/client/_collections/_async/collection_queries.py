@@ -507,6 +507,8 @@ async def run_planned(
         is_final = writes or not indexes.needs_confirmation(chosen)
         try:
             result = await call(chosen)
+            if first is None:  # between pages, any write that moves an entry may hide its record
+                await indexes.repeat_probes(chosen, timeout, writes=writes)
             if is_final or await indexes.confirm(chosen, timeout):
                 return result
             chosen = selection

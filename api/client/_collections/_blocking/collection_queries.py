@@ -504,6 +504,8 @@ def run_planned(
         is_final = writes or not indexes.needs_confirmation(chosen)
         try:
             result = call(chosen)
+            if first is None:  # between pages, any write that moves an entry may hide its record
+                indexes.repeat_probes(chosen, timeout, writes=writes)
             if is_final or indexes.confirm(chosen, timeout):
                 return result
             chosen = selection

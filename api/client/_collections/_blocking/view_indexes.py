@@ -4,6 +4,7 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from types import MappingProxyType
 from typing import Any
 
@@ -57,6 +58,7 @@ class ViewIndexes(CollectionIndexes):
         """Also uses the plain fields whose probes an index serves. Another index may save the call a scan."""
         chosen = super()._served(selection, listed, timeout)
         as_written: list[str] = []
+        passed = []
         for index in (each for each in listed if each.id in chosen.assumed_indexes):
             for plain in self._tested_in(index, chosen):
                 if plain.field.path not in as_written and self._differs_as_written(plain, chosen.given):
@@ -64,14 +66,15 @@ class ViewIndexes(CollectionIndexes):
                         probe = self._spelling_probe(index, plain, chosen.given, as_written)
                         if not probe or self._first_key(index, probe, timeout) is None:
                             as_written.append(plain.field.path)
-        return chosen.translated_for(replace(chosen.index_use, as_written=as_written or ()))
+                            passed.append((index, probe, plain.lack(is_spelling=True)))
+        return resting_on(passed, chosen.translated_for(replace(chosen.index_use, as_written=as_written or ())))
 
     def with_scans(self, selection: PlannedSelection, timeout: Duration | None) -> list[PlannedSelection]:
         """Runs the remaining probes. The query then reads a plain index, or all records if that misreads one."""
         listed = self._sender.recent_indexes.indexes
         chosen = self._served(selection, listed, timeout)
         model, given, use = self._keys.model, chosen.given, chosen.index_use
-        as_written, by_stored_name = list(use.as_written), []
+        as_written, by_stored_name, passed = list(use.as_written), [], list(chosen.probes)
         with_values = set(paths_without_none(given))
         for index in self._undeclared_among(listed):
             first = indexed_fields(model, index)[0]
@@ -89,7 +92,14 @@ class ViewIndexes(CollectionIndexes):
                 if problem := self.misreading(index, probes, timeout):
                     warn_application(f"the query reads all records, which is slow, because {problem}")
                     return [chosen.translated_for(replace(use, scans=True))]
-        return [chosen.translated_for(replace(use, as_written=as_written, by_stored_name=by_stored_name))]
+                passed += [(index, *each) for each in probes]
+        use = replace(use, as_written=as_written, by_stored_name=by_stored_name)
+        return [resting_on(passed, chosen.translated_for(use))]
+
+    def repeat_probes(self, chosen: PlannedSelection, timeout: Duration | None, *, writes: bool) -> None:
+        for index, probe, lack in chosen.probes:
+            if problem := self.misreading(index, [(probe, lack)], timeout):
+                raise left_out(problem) if writes else InvalidRequest(Reason.INDEX_NEEDED, problem)
 
     def _tested_in(self, index: DeclaredIndex, chosen: PlannedSelection) -> list[PlainField]:
         model, definition = self._keys.model, definition_of(index)
@@ -222,20 +232,36 @@ class ViewLookup(Lookup):
         self._counted = next((each for each in fields if each.position == position and each.is_text), None)
 
     def check_pages(self, matches: Matches[Any]) -> None:
-        is_checked = False
+        """Checks before and after the first page, because a write may come between the probes and the read."""
+        checks_left = 2
 
-        def check_once() -> None:
-            nonlocal is_checked
-            if not is_checked:
+        def check_first(*_page: object) -> None:
+            nonlocal checks_left
+            if checks_left:
                 self.check()
-                is_checked = True
+                checks_left -= 1
 
-        matches._before_each_page(check_once)
+        matches._before_each_page(check_first)
+        matches._after_each_page(check_first)
+
+    def count(self) -> int:
+        found = super().count()
+        self.check()
+        return found
+
+    def delete(self, *, whole_index: bool, dry_run: bool) -> int:
+        deleted = super().delete(whole_index=whole_index, dry_run=dry_run)
+        try:
+            self.check()
+        except InvalidRequest as error:
+            raise left_out(error.message) from error
+        return deleted
 
     def count_by_value(self) -> list[ValueCount]:
         """The spellings of one value in an index without a conversion count together, under the last of them."""
         self._checks_counted_field = True
         found = super().count_by_value()
+        self.check()
         if (plain := self._counted) is None or plain.whole.conversion is None:
             return found
         counts: Counter[Any] = Counter()
@@ -257,6 +283,19 @@ class ViewLookup(Lookup):
             self.name, self.value, {**self.options, "whole_index": whole_index, "dry_run": True}
         )
         return lambda found, present: found.version == present.version and self.wanted.matches(present)
+
+
+def resting_on(
+    probes: Sequence[tuple[DeclaredIndex, Written | None, str]], chosen: PlannedSelection
+) -> PlannedSelection:
+    if probes:
+        chosen = copy(chosen)
+        chosen.probes = probes
+    return chosen
+
+
+def left_out(problem: str) -> Incomplete:
+    return Incomplete(Reason.INCOMPLETE, f"a record may have been left out, because {problem}")
 
 
 def overlap(one: bytes, other: bytes) -> bool:

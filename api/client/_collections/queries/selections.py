@@ -492,6 +492,9 @@ class PlannedSelection:
     `translated_for` return the same selection with another translation.
     """
 
+    probes: Sequence[tuple[DeclaredIndex, Written | None, str]] = ()
+    """The probes of a view that must find no record for this translation, each with its index and what that lacks."""
+
     def __init__(
         self, *, keys: CollectionKeys, given: Filter | None, order_by: OrderBy | None = None, may_scan: bool = True
     ) -> None:
