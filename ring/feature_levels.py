@@ -30,3 +30,5 @@ CONDITIONAL_PATCHES_LEVEL = 10
 """A patch of one key takes a filter as its condition."""
 DOWNTIME_LEVEL = 10
 """Replicas keep histories, journals and consistent snapshots longer by the time for which a sole node was stopped."""
+LARGE_ENTRY_HISTORY_LEVEL = 10
+"""A history may exceed its limit by the changes of one large entry."""

@@ -192,6 +192,7 @@ def test_an_idle_partition_frees_its_history_when_the_size_is_lowered(monkeypatc
         await billing.leave()
         await billing.write(128, b"{one}")
         assert await billing.check_replicas() == 128
+        await pass_time(3)  # the room for the large writes runs out
         await cluster.change(history_bytes=MIB)
         await pass_time(1)
         assert MIB < (await cluster.status()).history.largest_bytes < 2 * MIB

@@ -32,9 +32,6 @@ KEEP_TIMEOUT_S = 0.5
 CHECK_INTERVAL_S = 0.025
 """The pause of a waiting request after entries that do not concern it, so that not every group commit wakes it."""
 
-SHRINK_AFTER_MS = 1_000
-"""A watched group logs a command this often while its history is larger than it may be."""
-
 REPLY_BYTES_MAX = 256 * KIB
 """A reply ends with the change that reaches this size. So it has at most 256 of them (P8)."""
 
@@ -100,8 +97,7 @@ class LocalHistory:
         return (
             self._kept_ms(group) < machine.history.kept_ms - RENEW_AFTER_MS
             or not machine.state.history_excess_until_ms
-            or machine.state.history_bytes
-            > machine.history.bytes_max(self._groups.log_time_ms(group) - SHRINK_AFTER_MS)
+            or machine.history.must_shrink(self._groups.log_time_ms(group))
         )
 
     async def _keep_history(self, group: int) -> None:

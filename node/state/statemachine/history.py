@@ -9,7 +9,8 @@ together with the rows and copied by snapshots, so every leader has the same one
 
 Its *terms* are the cluster's settings for its time and its size. Replicas learn of a new topology at different times,
 so they never read the settings there: the leader logs them with LIMIT_HISTORY. A history without terms, as below
-feature level 9, has the defaults, and its changes have no time.
+feature level 9, has the defaults, and its changes have no time. From level 10 on, the leader logs FIT_HISTORY instead,
+which does the same, and also lets the history make room for a large entry.
 
 No entry deletes much more than it adds, however large the history is. A limit falls by one *step* with each
 LIMIT_HISTORY, and so do the rows of a history that was dropped. The leader proposes as many of them as that takes
@@ -23,7 +24,7 @@ from typing import NamedTuple
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL
+from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL, LARGE_ENTRY_HISTORY_LEVEL
 from ringhold.ring.topology import HistoryRules, Topology
 
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
@@ -31,10 +32,10 @@ from ..storage.engine import Reader
 from ..storage.keyspace import history_key
 from .cost import ROW_WORK
 from .encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, StoredRecord, decode_indexes, decode_row, with_expiry
-from .operations import HISTORY_TERMS, KEEP_ELASTIC_HISTORY, KEEP_HISTORY, LIMIT_HISTORY, encode_operation
+from .operations import FIT_HISTORY, HISTORY_TERMS, KEEP_ELASTIC_HISTORY, KEEP_HISTORY, LIMIT_HISTORY, encode_operation
 from .staged import StagedBatch
 
-KEEPING_HISTORY = (KEEP_HISTORY, KEEP_ELASTIC_HISTORY, LIMIT_HISTORY)
+KEEPING_HISTORY = (KEEP_HISTORY, KEEP_ELASTIC_HISTORY, LIMIT_HISTORY, FIT_HISTORY)
 
 HISTORY_KEPT_MS = 3_600_000
 """How long a group records its changes after a command for a watcher, by default."""
@@ -60,6 +61,13 @@ EXCESS_BYTES_MAX = 256 * MIB
 """A small entry can delete more than the history holds, and no watcher could read that in time. So an *elastic* history
 may exceed its limit by what was deleted, up to this size. The excess shrinks at this rate: a watcher that reads faster
 loses nothing. Lowering the rate serves slower watchers, and keeps deleted values on disk for longer."""
+
+LARGE_ENTRY_BYTES = 256 * KIB
+"""An entry that records more than this could evict changes, even its own, before any watcher has read them. So the
+excess rises to its size. These sizes don't add up: under steady large writes, the history is only one entry larger."""
+
+SHRINK_AFTER_MS = 1_000
+"""A leader logs a command this often while its history is larger than it may be."""
 
 CHANGE_BYTES_MIN = KIB
 """A smaller change counts as this size. It limits the number of changes that a large one evicts at once (P8)."""
@@ -114,10 +122,12 @@ class Terms(NamedTuple):
     epoch: int
     kept_ms: int
     bytes_max: int
+    fits_entries: bool = False
 
     def operation(self, *, is_watched: bool) -> bytes:
         """The operation that adopts these terms and takes a step. For a watcher, it also starts their time anew."""
-        return encode_operation(LIMIT_HISTORY, b"", HISTORY_TERMS.pack(is_watched, *self))
+        operand = HISTORY_TERMS.pack(is_watched, self.epoch, self.kept_ms, self.bytes_max)
+        return encode_operation(FIT_HISTORY if self.fits_entries else LIMIT_HISTORY, b"", operand)
 
 
 def with_defaults(rules: HistoryRules) -> tuple[int, int]:
@@ -134,7 +144,8 @@ def terms_in(topology: Topology) -> Terms | None:
     if topology.feature_level < HISTORY_SETTINGS_LEVEL:
         return None
     kept_s, bytes_max = with_defaults(topology.history)
-    return Terms(topology.epoch, kept_s * 1000 + RENEW_AFTER_MS, bytes_max)
+    fits_entries = topology.feature_level >= LARGE_ENTRY_HISTORY_LEVEL
+    return Terms(topology.epoch, kept_s * 1000 + RENEW_AFTER_MS, bytes_max, fits_entries)
 
 
 def decode_change(encoded: bytes) -> StoredChange:
@@ -182,8 +193,11 @@ class History:
 
     def bytes_max(self, log_time_ms: int) -> int:
         """The size that the history may have at this time."""
-        excess = max(0, self._state.history_excess_until_ms - log_time_ms) * EXCESS_BYTES_PER_MS
-        return (self._state.history_bytes_max or HISTORY_BYTES_MAX) + excess
+        return (self._state.history_bytes_max or HISTORY_BYTES_MAX) + self._excess_bytes(log_time_ms)
+
+    def must_shrink(self, log_time_ms: int) -> bool:
+        """Whether it has been too large for a while. Its excess runs out with time, but only an entry evicts."""
+        return self._state.history_bytes > self.bytes_max(log_time_ms - SHRINK_AFTER_MS)
 
     def since_ms(self, engine: Reader) -> int | None:
         """A log time since which the history has all changes; None without terms. It is for reports only.
@@ -209,6 +223,8 @@ class History:
             return True
         if not state.history_until_ms or terms.epoch < state.history_epoch:
             return False
+        if self.must_shrink(log_time_ms) or (terms.fits_entries and not state.history_fits_entries):
+            return True
         return (state.history_kept_ms, state.history_bytes_max) != (terms.kept_ms, self._target(terms, log_time_ms))
 
     def is_raised_by(self, terms: Terms) -> bool:
@@ -228,12 +244,13 @@ class History:
         Raises Damaged.
         """
         state = self._state
-        if kind == LIMIT_HISTORY:
+        if kind in (LIMIT_HISTORY, FIT_HISTORY):
             is_watched, *terms = HISTORY_TERMS.unpack(operand)
             self._delete_dropped(staged)
             if not is_watched and not state.history_until_ms:
                 return
             self._adopt(Terms(*terms), is_watched=is_watched)
+            state.history_fits_entries |= kind == FIT_HISTORY
         else:
             state.history_until_ms = state.log_time_ms + self.kept_ms
         if kind != KEEP_HISTORY:
@@ -274,11 +291,19 @@ class History:
         staged.changes[history_key(self._group, revision)] = add_checksum(change)
         staged.cost.work += len(change)
         state.history_changes += 1
-        state.history_bytes += size_of(change)
+        state.history_bytes += (size := size_of(change))
+        if state.history_fits_entries:
+            state.history_entry_bytes += size
         if state.history_excess_until_ms and len(old) > len(new):
-            until_ms = max(state.history_excess_until_ms, state.log_time_ms)
-            until_ms += (len(old) - len(new)) // EXCESS_BYTES_PER_MS
-            state.history_excess_until_ms = min(until_ms, state.log_time_ms + EXCESS_BYTES_MAX // EXCESS_BYTES_PER_MS)
+            self._raise_excess(self._excess_bytes(state.log_time_ms) + len(old) - len(new))
+
+    def _excess_bytes(self, log_time_ms: int) -> int:
+        return max(0, self._state.history_excess_until_ms - log_time_ms) * EXCESS_BYTES_PER_MS
+
+    def _raise_excess(self, size: int) -> None:
+        state = self._state
+        until_ms = state.log_time_ms + min(size, EXCESS_BYTES_MAX) // EXCESS_BYTES_PER_MS
+        state.history_excess_until_ms = max(state.history_excess_until_ms, until_ms)
 
     def evict(self, changes_before: int, staged: StagedBatch) -> bool:
         """Delete the oldest changes after an entry, before which there were `changes_before`. Raises Damaged.
@@ -289,6 +314,9 @@ class History:
         so its checksum is not verified: damage to what is being deleted must not stop the only replica of a group.
         """
         state = self._state
+        if state.history_entry_bytes > LARGE_ENTRY_BYTES:
+            self._raise_excess(state.history_entry_bytes)
+        state.history_entry_bytes = 0
         is_wanted = state.log_time_ms < state.history_until_ms
         is_fading = not is_wanted and state.history_bytes_max <= HISTORY_BYTES_MAX  # a larger one takes steps first
         changes_max = max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY) if is_fading else state.history_changes
@@ -308,7 +336,7 @@ class History:
         state.history_until_ms = state.history_excess_until_ms = 0
         state.history_epoch = state.history_kept_ms = state.history_bytes_max = 0
         state.history_since_revision = state.history_since_ms = 0
-        state.history_end = GroupState.HISTORY_END_UNSPECIFIED
+        state.history_end, state.history_fits_entries = GroupState.HISTORY_END_UNSPECIFIED, False
 
     def drop(self, staged: StagedBatch) -> bool:
         """Forget all changes so far, within one entry. Returns False after a pause, as `evict`. Raises Damaged.

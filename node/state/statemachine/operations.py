@@ -120,6 +120,7 @@ STANDBY_STEP = 23
 CHECK_RANGES = 24
 NOTE = 25
 LIMIT_HISTORY = 26
+FIT_HISTORY = 27
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -142,7 +143,7 @@ RESTORED_VERSION_AT, RESTORED_CONTENT_AT = NUMBER_BYTES + 1, _RESTORE_START.size
 BRANCH_SIZES = Struct(">HH")
 """The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
 HISTORY_TERMS = Struct(">?QQQ")
-"""Whether a LIMIT_HISTORY is for a watcher, and the fields of its `Terms` (history.py)."""
+"""Whether a LIMIT_HISTORY or a FIT_HISTORY is for a watcher, and the numbers of its `Terms` (history.py)."""
 
 
 class Acts(Enum):
@@ -253,6 +254,7 @@ OPCODES: Mapping[int, Opcode] = {
     CHECK_RANGES: Opcode(Acts.NEVER, Operand.BYTES, Entries.KEPT, level=4, has_ttl=False, needs_space=False),
     NOTE: Opcode(Acts.ON_GROUP, Operand.BYTES, Entries.KEPT, level=4, has_ttl=False, needs_space=False),
     LIMIT_HISTORY: Opcode(Acts.ON_GROUP, Operand.TERMS, Entries.KEPT, level=9, has_ttl=False, needs_space=False),
+    FIT_HISTORY: Opcode(Acts.ON_GROUP, Operand.TERMS, Entries.KEPT, level=10, has_ttl=False, needs_space=False),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)

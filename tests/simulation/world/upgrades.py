@@ -21,7 +21,7 @@ from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ResolveRequest
 from ringhold.node.requests.gateway.gateway import Gateway
 from ringhold.node.state.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.state.statemachine.operations import CONDITIONAL, LEADER_KINDS, LIMIT_HISTORY, parse_command
+from ringhold.node.state.statemachine.operations import CONDITIONAL, FIT_HISTORY, LEADER_KINDS, LIMIT_HISTORY, parse_command
 from ringhold.node.state.statemachine.topology import decode_change
 from ringhold.ring.access import permissions_of
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN, SYSTEM_GROUP, NodeState
@@ -147,9 +147,10 @@ def needed_level(group: int, command: bytes) -> int:
         parsed = parse_index_command(command)
         if parsed.step.defers_claims or parsed.WhichOneof("kind") in ("free_claims", "claim_step"):
             return 9
-    elif any(kind & ~CONDITIONAL == LIMIT_HISTORY for kind, _, _ in parse_command(command).operations):
-        return 9
-    return OLD_LEVEL
+        return OLD_LEVEL
+    levels = {LIMIT_HISTORY: 9, FIT_HISTORY: 10}
+    kinds = [kind & ~CONDITIONAL for kind, _, _ in parse_command(command).operations]
+    return max((levels.get(kind, OLD_LEVEL) for kind in kinds), default=OLD_LEVEL)
 
 
 def check_levels_of_entries(simulator: Simulator) -> None:

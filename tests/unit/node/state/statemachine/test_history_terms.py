@@ -187,3 +187,28 @@ def test_a_second_drop_leaves_no_row_behind() -> None:
 @pytest.mark.parametrize("terms", [(0, 1, 1), (1, 0, 1), (1, 1, 0), (1, 2**64 - 1, 1)])
 def test_terms_that_the_state_cannot_hold_are_not_logged(terms: tuple[int, int, int]) -> None:
     assert not is_valid_operation(LIMIT_HISTORY, HISTORY_TERMS.pack(True, *terms))
+
+
+LARGE_WRITES = {"one value": [set_of(b"k", bytes(300 * KIB))], "many records": [set_of(b"k", b"v")] * 300}
+
+
+@pytest.mark.parametrize("writes", LARGE_WRITES.values(), ids=LARGE_WRITES)
+def test_a_large_entry_evicts_nothing_at_first(writes: list[bytes]) -> None:
+    """The room for such entries does not add up, and is given back. Below level 10 there is none."""
+    group, terms = Recording(), DAY._replace(epoch=6, fits_entries=True)
+    group.run(*writes)
+    assert group.history.compacted
+    group.log_time_ms += HOUR_MS
+    assert len(group.sweep(terms)) == 1
+    group.write(1)
+    group.log_time_ms += HOUR_MS
+    group.write(90)
+    compacted = group.history.compacted
+    group.run(*writes)
+    assert group.history.compacted == compacted
+    for _ in range(3):
+        group.run(*writes)
+    assert DAY.bytes_max < group.state.history_bytes < DAY.bytes_max + 602 * KIB
+    group.log_time_ms += 2_000
+    assert len(group.sweep(terms)) == 1
+    assert group.state.history_bytes <= DAY.bytes_max
