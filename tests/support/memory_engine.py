@@ -282,7 +282,7 @@ class MemoryEngine:
         self._failure.check()
         return False
 
-    def purge_bytes(self) -> int:
+    def purge_bytes(self, deleted_bytes: int = 0) -> int:
         return 0
 
     async def purge(self) -> AsyncGenerator[PurgeStep]:

@@ -117,6 +117,12 @@ class ActivityLog:
                 skipped=skipped,
             )
 
+    def forget_keys(self) -> None:
+        """For a purge. Otherwise a slow request names its key until later ones displace it."""
+        for _, slow in self._slow:
+            slow.ClearField("key")
+        self.keys, self.key_load = HeavyHitters(self._clock.now()), KeyLoadSamples(self._clock.now())
+
     def serve(self, request: Request) -> Reply:
         """Answer another node."""
         return Reply(activity=self.report(request.activity_limit).SerializeToString())

@@ -1,7 +1,7 @@
 """What each node does for a purge, once the leaders have removed the dead values from the replicated rows."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from math import ceil
 
@@ -21,30 +21,49 @@ SPACE_WAIT_S = 3 * CHECK_INTERVAL_S
 
 
 class NodeTasks:
-    """`marks` has a log index for each partition. The tasks raise Abandoned, Obstacle and EngineFailed."""
+    """`marks` has a log index for each partition. The tasks raise Abandoned, Obstacle and EngineFailed.
+
+    `forget_copies` has a function for each part of the node that keeps keys or values, and could hand them out later.
+    """
 
     def __init__(
-        self, *, context: NodeContext, replication: Replication, scrubber: Scrubber, leftovers: Leftovers
+        self,
+        *,
+        context: NodeContext,
+        replication: Replication,
+        scrubber: Scrubber,
+        leftovers: Leftovers,
+        forget_copies: Sequence[Callable[[], None]],
     ) -> None:
         self._engine = context.engine
         self._replication = replication
         self._replica_set = replication.replica_set
         self._scrubber = scrubber
         self._leftovers = leftovers
+        self._forget_copies = forget_copies
         self._rewriting = asyncio.Lock()
 
     async def check(self) -> None:
-        """Raises Obstacle if a purge could not end on this node."""
+        """Raises Obstacle if a purge that begins now could not end on this node.
+
+        The histories and logs need no room, because they go first. Their size is an estimate, so `rewrite_files`
+        checks again.
+        """
+        states = [machine.state for machine in self._replica_set.state_machines.values()]
+        histories = sum(state.history_bytes + state.history_dropped_bytes for state in states)
+        await self._check(histories + sum(replica.log.size_bytes for replica in self._replica_set.replicas.values()))
+
+    async def _check(self, deleted_bytes: int = 0) -> None:
         await self._check_copies()
-        if missing := self._missing_bytes():
+        if missing := self._missing_bytes(deleted_bytes):
             raise Obstacle(f"needs {ceil(missing / MIB)} MiB more free disk space to rewrite its files: add space")
 
-    def _missing_bytes(self) -> int:
+    def _missing_bytes(self, deleted_bytes: int = 0) -> int:
         reserve = self._replication.admission.reserve
         if not reserve.space.total_bytes:  # the device is not checked yet, and the engine checks it too
             return 0
         floor = reserve.bytes * TRANSFER_FLOOR_PERCENT // 100 + reserve.compaction_bytes + reserve.reserved_bytes
-        return max(0, self._engine.purge_bytes() + floor - reserve.space.free_bytes)
+        return max(0, self._engine.purge_bytes(deleted_bytes) + floor - reserve.space.free_bytes)
 
     async def _check_copies(self) -> None:
         if copies := await self._leftovers.copies():
@@ -106,8 +125,9 @@ class NodeTasks:
                 await job.wait("free disk space", SPACE_WAIT_S)
             while what := self._unsettled(marks) or self._compact_logs(marks) or self._stale_duplicates():
                 await job.wait(what)
-            self._scrubber.forget_keys()
-            await self.check()
+            for forget in self._forget_copies:
+                forget()
+            await self._check()
             try:
                 await self._purge_engine(job)
             except PurgeFailed as failure:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 
 from ringhold.api.errors import Incomplete, InvalidRequest, Overloaded, Reason, RingholdError, error_for, format_key
 from ringhold.api.limits import Limits
@@ -71,6 +72,11 @@ class UsageCounts:
         self._supervisor = supervisor
         self._running: list[SharedCount] = []
         self._kept: list[SharedCount] = []
+        self._purged_at = -inf
+
+    def forget_counts(self) -> None:
+        """For a purge: no later request gets an earlier count, whose prefixes may be parts of deleted keys."""
+        self._kept, self._purged_at = [], self._clock.now()
 
     async def count(
         self, request: CountUsageRequest, deadline: float, user: Permissions | None = None
@@ -115,7 +121,8 @@ class UsageCounts:
         now = self._clock.now()
         for shared in (*sorted(self._kept, key=lambda each: -each.began_at), *self._running):
             is_own = bool(request.count_id) and shared.count_id == request.count_id
-            if shared.count.spec == spec and (is_own or now - shared.began_at < request.max_age_ms / 1000):
+            is_recent = now - shared.began_at < request.max_age_ms / 1000
+            if shared.count.spec == spec and shared.began_at >= self._purged_at and (is_own or is_recent):
                 return shared
         return None
 

@@ -159,9 +159,12 @@ class ChangeFeed:
                 question = HistoryQuestion(self, {group: tail.revision for group, tail in tails.items()})
                 # After a failed request this one does not wait, so that watchers soon know that the leader answers.
                 question.wait = all(self._clock.now() - tail.answered_at < WAIT_S for tail in tails.values())
+                purges = self.positions.purges
                 await ask_node(question, node, groups, REQUEST_TIMEOUT_S)
                 answers, slice_ = question.answers, Slice()
                 for group, answer in answers.items():
+                    if self.positions.purges != purges:  # the answer may have values that are erased by now
+                        return
                     behind = self.positions.accept(group, answer, self._clock.now())
                     for watcher in behind:
                         watcher.enqueue(watcher)

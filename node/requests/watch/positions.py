@@ -101,6 +101,14 @@ class Positions:
     def __init__(self) -> None:
         self.tails: dict[int, Tail] = {}
         self.watchers = WatcherIndex()
+        self.purges = 0
+        """An answer must not be accepted if this has changed since its request."""
+
+    def forget_changes(self) -> None:
+        """Empty the tails, for a purge. A watcher that is behind then gets only what its leader still has."""
+        self.purges += 1
+        for tail in self.tails.values():
+            tail.changes, tail.size = [], 0
 
     def is_current(self, group: int, now: float) -> bool:
         """Whether a group is followed, and its leader answers."""

@@ -234,8 +234,8 @@ class Engine(Reader, Protocol):
     async def maintain(self) -> bool:
         """Do one bounded step of background work. Changes no row. Returns whether more is left. Calls never overlap."""
 
-    def purge_bytes(self) -> int:
-        """Return the free disk space that `purge` needs."""
+    def purge_bytes(self, deleted_bytes: int = 0) -> int:
+        """Return the free disk space that `purge` needs, if rows of this size are deleted before it."""
 
     def purge(self) -> AsyncGenerator[PurgeStep]:
         """Rewrite the files, so that none holds a key or a value that was deleted or overwritten before the first step.

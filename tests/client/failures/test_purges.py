@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from model.cluster import ModelCluster
+from model.cluster import ModelCluster, client_of
 from model.crashing_cluster import crashing_cluster
 from model.worlds import World
 from support.fake_device import FakeDevice
@@ -24,13 +24,18 @@ from support.planted_values import (
 from support.simulated_cluster import cluster as simulated_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import AsyncClient, Conflict, InvalidRequest, RingholdError
+from ringhold import AsyncClient, Compacted, Conflict, InvalidRequest, RingholdError
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
-from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest, SlowRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.api.proto.ringhold.v1.usage_pb2 import CountUsageRequest
 from ringhold.node.cluster.scrub.progress import SCRUB_KEY, ScrubPosition, ScrubRecord, Stage
 from ringhold.node.control.purge import coordinator
 from ringhold.node.control.purge.node_tasks import NodeTasks
 from ringhold.node.control.purge.position import STAGES, Position
+from ringhold.node.requests.query.leader import running_sorts
+from ringhold.node.requests.watch import change_feed
+from ringhold.node.requests.watch.local_history import LocalHistory
 from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.state.storage.keyspace import Bounds
 from ringhold.ring.feature_levels import PURGE_LEVEL
@@ -103,6 +108,88 @@ async def test_plain_writes_delay_no_purge_and_a_connected_watcher_misses_nothin
 
 
 @virtual_time
+async def test_no_gateway_keeps_a_dead_value_for_an_earlier_token() -> None:
+    """A connected watcher has made it cache the changes, and goes on."""
+    async with cluster_with_watches() as cluster, cluster.client() as client, await client.watch("k") as connected:
+        token = connected.token
+        await client.set("k", secret("watched"))
+        await client.delete("k")
+        assert [(await anext(connected)).kind for _ in range(2)] == ["set", "delete"]
+        assert (await anext(await client.watch("k", token=token))).kind == "set"
+        await client.admin.purge()
+        with pytest.raises(Compacted):
+            await anext(await client.watch("k", token=token))
+        await client.set("k", "later")
+        assert (await anext(connected)).record.value == b"later"
+
+
+@virtual_time
+async def test_a_reply_from_before_a_purge_is_not_cached(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It arrives when the purge has ended."""
+    read, is_purged = LocalHistory.read, asyncio.Event()
+
+    async def late(history: LocalHistory, request: Any) -> Any:
+        reply = await read(history, request)
+        if any(each.changes for each in reply.groups):
+            await is_purged.wait()
+        return reply
+
+    monkeypatch.setattr(LocalHistory, "read", late)
+    monkeypatch.setattr(change_feed, "REQUEST_TIMEOUT_S", 60.0)
+    async with client_of() as client, await client.watch("k") as watch:
+        await client.set("k", secret("watched"))
+        await client.delete("k")
+        await client.admin.purge()
+        is_purged.set()
+        with pytest.raises(Compacted):
+            await anext(watch)
+
+
+@virtual_time
+async def test_a_purge_reaches_kept_sorts_counts_and_activity(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each has handed out the key of a deleted record until then."""
+    monkeypatch.setattr(running_sorts, "QUICK_S", -1.0)
+    async with cluster_with_watches() as cluster, cluster.client() as client:
+        key, node = b"erased/{erased}", cluster._machines["n1"].node
+        log, now = node.administration.activity_log, node.gateway.router.clock.now
+
+        async def naming_it() -> list[bool]:
+            request = QueryRequest(order_by=["n"], sort_id=b"s" * 16)
+            answers = (
+                await node.gateway.query(request, now() + 10),
+                await node.gateway.usage.count(CountUsageRequest(max_age_ms=600_000), now() + 10),
+                log.report(10),
+                log.key_load.report(now()),
+            )
+            return [b"erased" in each.SerializeToString() for each in answers]
+
+        await pass_time(10)  # a node reports no load before
+        await client.set(key, '{"n": 1}')
+        log.add_slow(SlowRequest(key=key), now())
+        log.keys.add((key, True), 1, 1, now())
+        log.key_load.add(key, 8, 1, now())
+        await naming_it()
+        await client.delete(key)
+        assert all(await naming_it())
+        await client.admin.purge()
+        assert not any(await naming_it())
+
+
+@virtual_time
+async def test_a_purge_needs_no_room_for_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If dropping it frees less than expected, the last stage refuses."""
+    async with cluster_with_watches() as cluster, cluster.client() as client, await client.watch("k"):
+        await client.set("k", bytes(100_000))
+        machine = cluster._machines["n1"]
+        engine, free_bytes = machine.node._parts.engine, machine.device.free_bytes
+        monkeypatch.setattr(engine, "purge_bytes", lambda deleted_bytes: 0 if deleted_bytes > 200_000 else free_bytes)
+        await pass_time(1)
+        await client.admin.plan_purge()
+        with pytest.raises(Conflict, match=r"n1 needs \d+ MiB more"):
+            await client.admin.purge()
+
+
+@virtual_time
 async def test_a_purge_waits_for_a_backup_and_for_its_journal() -> None:
     """Both keep the old value until they have ended, or have stored it."""
     async with crashing_cluster() as cluster, cluster.client() as client:
@@ -149,10 +236,10 @@ async def test_a_purge_checks_the_free_space_first(monkeypatch: pytest.MonkeyPat
         machine = cluster.leader_first(b"k")[0]
         assert isinstance(machine.device, FakeDevice)
         engine, free_bytes = machine.node._parts.engine, machine.device.free_bytes
-        monkeypatch.setattr(engine, "purge_bytes", lambda: free_bytes)
+        monkeypatch.setattr(engine, "purge_bytes", lambda deleted_bytes: free_bytes)
         with pytest.raises(Conflict, match=rf"{machine.name} needs \d+ MiB more"):
             await client.admin.purge()
-        monkeypatch.setattr(engine, "purge_bytes", lambda: free_bytes // 2)
+        monkeypatch.setattr(engine, "purge_bytes", lambda deleted_bytes: free_bytes // 2)
         await client.admin.purge()
 
 

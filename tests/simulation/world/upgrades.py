@@ -21,7 +21,13 @@ from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ResolveRequest
 from ringhold.node.requests.gateway.gateway import Gateway
 from ringhold.node.state.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.state.statemachine.operations import CONDITIONAL, FIT_HISTORY, LEADER_KINDS, LIMIT_HISTORY, parse_command
+from ringhold.node.state.statemachine.operations import (
+    CONDITIONAL,
+    FIT_HISTORY,
+    LEADER_KINDS,
+    LIMIT_HISTORY,
+    parse_command,
+)
 from ringhold.node.state.statemachine.topology import decode_change
 from ringhold.ring.access import permissions_of
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN, SYSTEM_GROUP, NodeState

@@ -130,7 +130,7 @@ class LocalQueries:
         self._kept_views = KeptViews()
         self._large_reads = LargeReads()
         self._read_order = ReadOrder()
-        self._running_sorts = RunningSorts(supervisor=supervisor, reusable_bytes=reusable_bytes)
+        self.running_sorts = RunningSorts(supervisor=supervisor, reusable_bytes=reusable_bytes)
 
     async def query(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
         """Return the first matches of those `groups` that this node leads, all as of one moment within the call.
@@ -399,7 +399,7 @@ class LocalQueries:
         until = now() + timeout_s
         while True:
             try:
-                return await self._running_sorts.answer(key, start, until - now())
+                return await self.running_sorts.answer(key, start, until - now())
             except ReadStopped:
                 # An earlier attempt may have begun the sort with a budget that allows stopping, unlike this one's.
                 if spec.budget.may_stop:

@@ -89,6 +89,10 @@ class RunningSorts(Generic[Answer]):
             raise TimeoutError
         return sort.task.result()
 
+    def forget_answers(self) -> None:
+        """For a purge: no later request joins an earlier sort, whose page may have deleted records."""
+        self._sorts.clear()
+
     async def _own(self, key: Hashable, sort: RunningSort[Answer]) -> None:
         now, task = asyncio.get_running_loop().time, sort.task
         began_at = now()

@@ -256,7 +256,8 @@ class RocksdbEngine:
                 return False
         return await self._in_background(self._reclaimer.step)
 
-    def purge_bytes(self) -> int:
+    def purge_bytes(self, deleted_bytes: int = 0) -> int:
+        """Deleted rows stay in the tables until a compaction, which may have to copy them."""
         with self._guard:
             return self._room.needed_bytes()
 

@@ -144,9 +144,9 @@ class SqliteEngine:
         async with self._maintaining:
             return await self._take_step()
 
-    def purge_bytes(self) -> int:
+    def purge_bytes(self, deleted_bytes: int = 0) -> int:
         """A purge first deletes the second file of an earlier rewrite, such as that of a purge that was stopped."""
-        return max(0, rewrite_bytes(self._used_bytes()) - self._second_file_bytes())
+        return max(0, rewrite_bytes(self._used_bytes() - deleted_bytes) - self._second_file_bytes())
 
     async def purge(self) -> AsyncGenerator[PurgeStep]:
         """Rewrite the file. Nothing else is certain: SQLite leaves old bytes in free pages, and within used ones."""

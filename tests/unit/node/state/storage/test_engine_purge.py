@@ -131,6 +131,7 @@ async def test_the_copy_of_a_stopped_purge_is_room_for_the_next(tmp_path: Path) 
     with closing(opened("sqlite", tmp_path)) as engine:
         engine.write(WriteBatch({b"%05d" % number: bytes(1_000) for number in range(ROWS)}))
         needed = engine.purge_bytes()
+        assert engine.purge_bytes(ROWS * 1_000) < needed // 3
         async with aclosing(engine.purge()) as steps:
             while (await anext(steps)).share_done < 0.5:
                 pass
