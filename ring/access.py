@@ -14,6 +14,8 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from .node import is_plain_text
+
 ACCESS_BYTES_MAX = 1024 * 1024
 """The largest encoding of users, roles and tokens. A token takes about 150 bytes. They are stored with the topology.
 
@@ -165,7 +167,7 @@ class Token:
             raise InvalidAccessRules(f"a token's SHA-256 hash has {HASH_BYTES} bytes, not {len(self.sha256)}")
         if not 0 <= self.expires_at_ms <= EXPIRY_MS_MAX:
             raise InvalidAccessRules(f"the expiry of a token is from 0 to {EXPIRY_MS_MAX}, not {self.expires_at_ms}")
-        if len(self.description) > DESCRIPTION_CHARACTERS_MAX or not self.description.isprintable():
+        if len(self.description) > DESCRIPTION_CHARACTERS_MAX or not is_plain_text(self.description):
             raise InvalidAccessRules(
                 f"a token's description has at most {DESCRIPTION_CHARACTERS_MAX} printable characters"
             )

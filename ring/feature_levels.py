@@ -32,3 +32,5 @@ DOWNTIME_LEVEL = 10
 """Replicas keep histories, journals and consistent snapshots longer by the time for which a sole node was stopped."""
 LARGE_ENTRY_HISTORY_LEVEL = 10
 """A history may exceed its limit by the changes of one large entry."""
+PLAIN_TEXT_LEVEL = 10
+"""Every node can read a stored name or description with characters that its Python does not know."""

@@ -4,6 +4,7 @@ The types have the limits of their values. msgspec checks them when it decodes a
 invalid description is rejected before any other code reads it.
 """
 
+import re
 from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
@@ -17,6 +18,8 @@ PROCESS_SEPARATOR = "~"
 
 PRINTABLE = r"^[ -~]*\Z"
 """ASCII without control characters: each character takes one byte, and none can forge a line of a log."""
+
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\xa0\xad\u061c\u2000-\u200f\u2028-\u202f\u205f-\u206f\ud800-\udfff\ufeff]")
 
 HOST_AND_PORT = (
     r"^[A-Za-z0-9.\-_\[\]:%]+:0*"
@@ -63,3 +66,15 @@ def first_process_name(name: str) -> str:
     ('a', 'a')
     """
     return name.partition(PROCESS_SEPARATOR)[0]
+
+
+def is_plain_text(text: str) -> bool:
+    r"""Whether a text has no character that could break a line, steer a terminal or change the direction of writing.
+
+    This is the rule for free text in replicated state, and accepts all that any Python calls printable. `isprintable`
+    refuses the characters that its Python does not know, so a node could not read what a newer one has stored.
+
+    >>> is_plain_text("prices in \u20c1"), is_plain_text("two\nlines")
+    (True, False)
+    """
+    return _CONTROL.search(text) is None

@@ -16,7 +16,7 @@ import msgspec
 from .access import AccessRules
 from .feature_levels import HISTORY_SETTINGS_LEVEL
 from .hashing import check_partition_count
-from .node import NodeDescriptor
+from .node import NodeDescriptor, is_plain_text
 
 SYSTEM_GROUP = 0
 FEATURE_LEVEL = 10
@@ -295,7 +295,7 @@ _SETTLED_STATES = (NodeState.NORMAL, NodeState.REMOVED, NodeState.VACATED)
 def _check_text(what: str, text: str, characters_min: int) -> None:
     if not characters_min <= len(text) <= TEXT_CHARACTERS_MAX:
         raise InvalidTopology(f"{what} must have {characters_min} to {TEXT_CHARACTERS_MAX} characters, not {len(text)}")
-    if not text.isprintable():
+    if not is_plain_text(text):
         raise InvalidTopology(f"{what} has unprintable characters: {text!a}")
 
 

@@ -102,9 +102,9 @@ OTHER_PYTHON ?= $(shell own=$$($(INTERPRETER) -c 'import sys; print(sys.version_
 			"$$name" -c 'import ensurepip, venv' >/dev/null 2>&1 && echo "$$name" && break 2; done; done)
 
 .PHONY: test-other-python
-test-other-python: .venv/other-python/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.15).
+test-other-python: .venv/other-python/ready .venv/checks/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.15).
 	$(call reinstall,other-python)
-	$(call pytest_in,other-python) $(SIDE_BY_SIDE) $(OTHER_PYTHON_TESTS)
+	REPLAY_PYTHON=$(CURDIR)/.venv/checks/bin/python $(call pytest_in,other-python) $(SIDE_BY_SIDE) $(OTHER_PYTHON_TESTS)
 
 .venv/other-python/ready: ENVIRONMENT_PYTHON = $(or $(OTHER_PYTHON),$(error No second version of Python 3.14 or newer \
 	is on the PATH or known to pyenv. Name one: make OTHER_PYTHON=...))

@@ -19,12 +19,13 @@ from ringhold.api.proto.ringhold.v1 import auth_pb2
 from ringhold.core.wire.access import operations_of, rules_message
 from ringhold.gossip.core.member import Member
 from ringhold.ring import changes
-from ringhold.ring.access import LOCKOUT, AccessOperation, AccessRules, EndSession, Right
+from ringhold.ring.access import LOCKOUT, AccessOperation, AccessRules, EndSession, Right, Token
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Topology
 
 from ...base.runtime.clock import Clock, wall_clock_ms
 from ...cluster.membership.topology_follower import wait_until_adopted
 from ...requests.router.router import LeaderAttempt, Router
+from ...state.statemachine.levels import check_text_enabled
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 
@@ -67,6 +68,8 @@ class AccessCommands:
         Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
         """
         operations = operations_of(request)
+        for token in (each for each in operations if isinstance(each, Token)):
+            check_text_enabled(token.description, self._topology())
         if any(isinstance(each, EndSession) for each in operations):
             self._admit_sign_out(operations, author)
 

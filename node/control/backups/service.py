@@ -30,6 +30,7 @@ from ...state.statemachine.backup_commands import (
     is_valid_mode,
     is_valid_slot,
 )
+from ...state.statemachine.levels import check_text_enabled
 from .calls import BackupPeers, decode_reply, for_groups, matching_reply, mode_in
 from .coordinator import SnapshotCoordinator, WantedSnapshot, journal_lost, keeps_interval
 from .leader import BackupLeader
@@ -173,6 +174,7 @@ class BackupService:
                 f"a backup has a time, a name of at most {NAME_CHARACTERS_MAX} printable characters, and numbers up to "
                 f"{NUMBER_MAX}"
             )
+        check_text_enabled(backup.name, self._context.topology_store.topology)
         await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, BackupCommand(last_backup=backup))
         return pb2.RecordBackupResponse()
 
@@ -190,6 +192,7 @@ class BackupService:
         is_named = slot.name not in ("", UNNAMED_SLOT)
         if is_named and not is_valid_slot(slot):
             raise invalid(f"{SLOT_RULE}, and it has a journal of {SNAPSHOT_ID_BYTES} bytes unless it is removed")
+        check_text_enabled(slot.name, self._context.topology_store.topology)
         command = BackupCommand(slot=slot) if is_named else BackupCommand(last_point_ms=request.created_ms)
         await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, command)
         return pb2.RecordPointResponse()

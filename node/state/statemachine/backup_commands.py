@@ -5,6 +5,7 @@ from google.protobuf.message import DecodeError
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
 from ringhold.core.wire.slots import is_slot_name
+from ringhold.ring.node import is_plain_text
 
 from .contract import UnknownCommand
 from .steps import is_valid_committed
@@ -61,7 +62,7 @@ def parse_backup_command(encoded: bytes) -> BackupCommand:
 
 
 def is_valid_backup(backup: LastBackup) -> bool:
-    has_valid_name = len(backup.name) <= NAME_CHARACTERS_MAX and backup.name.isprintable()
+    has_valid_name = len(backup.name) <= NAME_CHARACTERS_MAX and is_plain_text(backup.name)
     return has_valid_name and max(backup.completed_at_ms, backup.records, backup.bytes) <= NUMBER_MAX
 
 

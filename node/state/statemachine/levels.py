@@ -8,7 +8,7 @@ level in its row of `OPCODES`. See docs/operate/upgrade.md.
 from ringhold.api.errors import Reason, RingholdError, error_for
 from ringhold.core.language.filters.parsing import Filter
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
-from ringhold.ring.feature_levels import CONDITIONAL_PATCHES_LEVEL, WORDS_LEVEL
+from ringhold.ring.feature_levels import CONDITIONAL_PATCHES_LEVEL, PLAIN_TEXT_LEVEL, WORDS_LEVEL
 from ringhold.ring.topology import FEATURE_LEVEL, Topology
 
 from .operations import CONDITIONAL, EDIT, OPCODES, Operation, parse_operations, split_operation
@@ -37,6 +37,12 @@ def check_index_enabled(definition: IndexDefinition, topology: Topology) -> None
     check_filter_enabled(definition.filter, topology)
     if definition.has_words and topology.feature_level < WORDS_LEVEL:
         raise not_enabled(WORDS_LEVEL, topology.effective_level)
+
+
+def check_text_enabled(text: str, topology: Topology) -> None:
+    """Raises Unsupported (FEATURE_NOT_ENABLED) if a node of an earlier release would stop at this stored text."""
+    if topology.feature_level < PLAIN_TEXT_LEVEL and not text.isprintable():
+        raise not_enabled(PLAIN_TEXT_LEVEL, topology.effective_level)
 
 
 def level_of(operation: Operation) -> int:
