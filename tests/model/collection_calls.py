@@ -11,6 +11,7 @@ from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
+from random import Random
 from typing import Annotated, Any
 from uuid import UUID
 
@@ -23,6 +24,8 @@ from support.generated_models import LIBRARIES, ONLY_PYDANTIC, Colour, FieldPlan
 from ringhold import AsyncClient, Conflict, Index, InvalidRequest, MigrationFailed, ModelMismatch, PartlyPatched, Set
 from ringhold.api.client._collections.schema.loading import load_model
 from ringhold.api.client._collections.schema.models import model_fields
+
+from .filters import words_of
 
 ORDERS = {"$lt": operator.lt, "$lte": operator.le, "$gt": operator.gt, "$gte": operator.ge}
 TYPES = {"string": str, "double": float, "bool": bool, "array": list | set}
@@ -155,6 +158,7 @@ def holds(name: str, operand: Any, values: list[Any]) -> bool:
         "$size": lambda: any(isinstance(each, list | set) and len(each) == operand for each in values),
         "$type": lambda: any(isinstance(plain(it), TYPES[operand]) for it in (*values, *elements) if it is not ...),
         "$regex": lambda: any(isinstance(each, str) and re.search(operand, each) for each in flat),
+        "$words": lambda: words_of(operand) <= {word for it in flat if isinstance(it, str) for word in words_of(it)},
         "$not": lambda: not all(holds(*each, values) for each in operand.items()),
         "$elemMatch": lambda: any(matches(operand, each) for each in elements),
     }[name]()
@@ -345,6 +349,8 @@ class Trial:
         if isinstance(bound, str | int | float):
             choices += [{"$type": dice.choice(list(TYPES))}]
         operators = dice.choice(choices) | (dice.choice(choices) if dice.random() < 0.2 else {})
+        if "$regex" in operators and (own := Random(repr(bound) + repr(operators))).random() < 0.4:
+            operators = {"$words": own.choice(["ann", "USER ann", "a b", bound + " a"])}
         return {"$not": operators} if dice.random() < 0.15 else operators
 
     def _of_elements(self, shape: Shape) -> dict[str, Any]:

@@ -261,7 +261,8 @@ class Vocabulary(NamedTuple):
 
 
 PATTERNS = ("^a", "^ab?$", "^a.", "b", "(?i)A", r"\d|b$", "^[^a]*$", "")
-MODEL_VOCABULARY = Vocabulary(patterns=PATTERNS)
+SEARCHES = ("a", "A", "ab", "b", "b, a", "2")
+MODEL_VOCABULARY = Vocabulary(patterns=PATTERNS, searches=SEARCHES)
 """It fits the documents of worlds.py."""
 
 

@@ -9,7 +9,8 @@ from simulation.checkers.index_model import Definition
 
 from . import filters
 from .calls import Session
-from .query_calls import CreateIndex, QuietQuery
+from .query_calls import CreateIndex, ListIndexes, QuietQuery
+from .record_calls import MUTATIONS
 from .reference import Model, Refused, derived, rank
 from .worlds import PREFIXES, Dice, Palette, World
 
@@ -134,6 +135,22 @@ def draw_with_rivals(world: World) -> list[QuietQuery]:
         numbers = dice.choice((2, {"$in": [1, 2, "2"]}, {"$gt": -1, "$lte": 2.5}))
         calls.append(PlannedQuery(json.dumps({"u": texts, "n": numbers}), dice.choice(PREFIXES), dice.choice((1, 20))))
     return calls
+
+
+def draw_searches(palette: Palette) -> list[QuietQuery]:
+    """An index with `:words`, and searches between writes. It is the last index, because no lookup may name it."""
+    dice = palette.dice
+    if not dice.chance(0.3):
+        return []
+    fields = dice.choice((("t:words",), ("u:words",), ("u", "t:words"), ("t:words", "-n"), ("o.x:words",)))
+    path = next(each for each in fields if ":" in each).removesuffix(":words")
+    calls = [CreateIndex("w", Definition(dice.choice((b"", b"r/")), fields))]
+    for _ in range(3):
+        wanted = {"u": dice.choice(("a", "b"))} if "u" in fields else {}
+        wanted[path] = {"$words": dice.choice(filters.SEARCHES)}
+        search = PlannedQuery(json.dumps(wanted), dice.choice(PREFIXES), dice.choice((1, 20)))
+        calls += [palette.one_of(MUTATIONS), search]
+    return [*calls, ListIndexes()]
 
 
 PLANNED_CALLS = (PlannedQuery, OrderedQuery)

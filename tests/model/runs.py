@@ -18,7 +18,7 @@ from .checker import Checker, Observed
 from .cluster import ModelCluster
 from .guarded_calls import Tally
 from .patch_calls import DeleteQuery, PatchFirst, PatchMatches
-from .planned_calls import PLANNED_CALLS, draw_with_rivals
+from .planned_calls import PLANNED_CALLS, draw_searches, draw_with_rivals
 from .query_calls import QUERY_CALLS, CreateIndex, ReadWatches, Watch
 from .record_calls import MUTATIONS, RECORD_CALLS, Batch, GetMany, PatchInFunction, SetMany, Transact, bound
 from .reference import EXPIRY_LATE_S, Within
@@ -98,6 +98,7 @@ def draw_steps(world: World) -> list[Step]:
     insert_with_rivals(steps, SetMany, replace(palette, dice=Dice(f"set_many {world.seed}")), call_s)
     insert_with_rivals(steps, PatchInFunction, replace(palette, dice=Dice(f"txn.patch {world.seed}")), call_s)
     steps += [(Start(call),) for call in last_calls(world, palette)]
+    steps += [(Start(call),) for call in draw_searches(replace(palette, dice=Dice(f"words {world.seed}")))]
     purges = [(Start(Purge()),)] if world.seed % PURGED_SEEDS == PURGED_SEEDS - 1 else []
     return [*steps, (Start(ReadWatches()),), *purges]
 

@@ -292,16 +292,20 @@ class PathWalk:
         return tuple([paths.encoded(text, place) if depth == len(paths.lookups[place]) else None for place in places])
 
     def _add_words(self, rows: dict[Row, None], text: bytes, places: tuple[int, ...], depth: int) -> Sliced[None]:
-        """Adds a row for each word of a string, until there are too many."""
+        """Adds a row for each word of a string, until there are too many. A string without words counts as null."""
         at = places.index(self._paths.definition.words_place)
         row = self._row_at_end(text, places, depth)
         before, after = row[:at], row[at + 1 :]
         content = _unescaped(unmasked(text) if self._is_masked else text).decode(errors="replace")
+        has_words = False
         for words, work in words_in_pieces(content):
+            has_words |= bool(words)
             if len(rows) > self._paths.entries_max:
                 return
             rows |= {(*before, word_value(word), *after): None for word in dict.fromkeys(words)}
             yield work + len(words) * ELEMENT_WORK_BYTES // 4
+        if not has_words:
+            rows[row] = None
 
     def _combined(self, parts: Mapping[tuple[int, ...], list[Row]]) -> list[Row]:
         """The product of the parts' rows, cut just beyond the limit. The first field may yet be null, so no error."""

@@ -7,7 +7,7 @@ from itertools import product
 from math import isnan
 from typing import Any, NamedTuple, TypeAlias
 
-from model.filters import folded, matches
+from model.filters import folded, matches, words_of
 
 Fields: TypeAlias = tuple[Any, ...]
 """The values of the fields of one entry. None stands for null."""
@@ -54,6 +54,11 @@ def rows_of(document: dict[str, Any], fields: tuple[str, ...]) -> list[Fields] |
         rows = [tuple(map(partial(value_at, flat), paths, fields)) for flat in unwound(document, paths)]
     except ValueError, TypeError:
         return None
+    for at in (place for place, field in enumerate(fields) if "words" in field.split(":")):
+        words = [words_of(row[at]) if isinstance(row[at], str) else () for row in rows]
+        rows = [
+            (*row[:at], word, *row[at + 1 :]) for row, own in zip(rows, words, strict=True) for word in own or [None]
+        ]
     return [row for row in rows if row[0] is not None]
 
 

@@ -80,7 +80,7 @@ from .plain_workload import PlainClient, RetryingClient
 from .purge_workload import Purger
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
-from .shortcut_workload import RIVAL_DEFINITIONS, RivalAdministrator, ShortcutClient
+from .shortcut_workload import RivalAdministrator, ShortcutClient, rival_definitions
 from .squad_workload import Clubs, Coach, Secretary
 from .swarm import Draw, Shrunk, constants
 from .transaction_scenario import run_restores, wait_until_none_left
@@ -560,7 +560,7 @@ class Documents(Activity):
         self._checking = asyncio.ensure_future(self._keep_checking_replicas())
         for name, definition in IDLE_DEFINITIONS.items() if self._draw.has("many_indexes") else ():
             await self.administrator.create(name, definition)
-        for name, (definition, *_) in RIVAL_DEFINITIONS.items() if self._draw.has("shortcuts") else ():
+        for name, (definition, *_) in rival_definitions(self._draw).items() if self._draw.has("shortcuts") else ():
             await self.administrator.create(name, definition)
         if self._draw.has("unique_indexes"):
             await self.administrator.create("email", self.administrator.unique_definition("email"))

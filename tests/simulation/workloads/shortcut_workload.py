@@ -40,6 +40,19 @@ RIVAL_DEFINITIONS = {
 }
 """The definitions that each name may have. A run begins with the first."""
 
+WORD_DEFINITIONS = {
+    "by_words": (
+        Definition(ORDERS, ("tags:words",)),
+        Definition(b"", ("tags:words", "grade")),
+        Definition(ORDERS, ("city", "tags:words")),
+    )
+}
+
+
+def rival_definitions(draw: Draw) -> dict[str, tuple[Definition, ...]]:
+    return RIVAL_DEFINITIONS | (WORD_DEFINITIONS if draw.has("words") else {})
+
+
 EXTREMES = NamedAggregation.parse({"low": {"$min": "grade"}, "high": {"$max": "grade"}}, [], skip_invalid=False)
 
 
@@ -48,7 +61,7 @@ class RivalAdministrator(IndexAdministrator):
 
     def __init__(self, name: str, simulator: Simulator, ledger: Ledger, draw: Draw) -> None:
         super().__init__(name, simulator, ledger, draw)
-        self.names = tuple(RIVAL_DEFINITIONS)
+        self.names = tuple(rival_definitions(draw))
         self._kinds = {self._administer: 1}
 
     @property
@@ -56,7 +69,7 @@ class RivalAdministrator(IndexAdministrator):
         return True
 
     def new_definition(self, name: str) -> Definition:
-        return self._rng.choice(RIVAL_DEFINITIONS[name])
+        return self._rng.choice(rival_definitions(self._draw)[name])
 
 
 class ShortcutClient(DocumentClient):
@@ -92,6 +105,11 @@ class ShortcutClient(DocumentClient):
         equalities = {path: rng.choice(TEXTS) for path in rng.sample(("city", "tags", "address.zip"), 2)}
         either = {"$or": [second, rng.choice((third, third, {"day": "2024-02-28"}))]}
         wanted = rng.choice((first | second, first | second, equalities, first | either))
+        if self._draw.has("words") and rng.random() < 0.5:
+            search = {"tags": {"$words": rng.choice(("a", "B", "\u00dc", "a b", "b, u\u0308"))}}
+            wanted = rng.choice(
+                (search, first | search, {"city": rng.choice(TEXTS)} | search, {"$or": [search, first]})
+            )
         hash_tag = str(rng.choice(self._tags)) if rng.random() < 0.15 else None
         await use(PlannedQuery(wanted, ORDERS, None, hash_tag))
 

@@ -109,6 +109,7 @@ FEATURES: Mapping[str, Feature] = {
     "purges": Feature(0.2, excludes=("previous_level", "applications")),
     "shortcuts": Feature(0.8, needs=("documents",)),
     "forced_ways": Feature(0.6, needs=("documents",)),
+    "words": Feature(0.5, needs=("shortcuts",), excludes=("previous_level", "two_releases")),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -126,6 +127,7 @@ Most features act on the documents, which are 12 to 48 JSON records under the sa
 * `criteria`: count documents while they move within an index, merge partial results, and delete by query.
 * `shortcuts`: read, sort, count, aggregate, delete and patch by filters that several indexes serve, while these change.
   Leaders compare their ways even for a few records.
+* `words`: those calls also search by words, in indexes that change likewise.
 * `forced_ways`: a leader takes a random one of its ways in place of the cheapest, and changes it within a page.
 * `quotas`: exhaust and raise a quota, and count usage.
 * `restores`: restore a backup while others write, and save and remove the restore position that the status must show.
