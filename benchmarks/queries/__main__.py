@@ -18,7 +18,7 @@ def main() -> None:
     add("--parts", nargs="+", choices=PARTS)
     add("--nodes", type=positive(int), help="of Ringhold (default: %(default)s)")
     add("--engine", choices=list(ENGINES))
-    add("--records", type=int, help="the larger size, and that of the ratios (default: %(default)s)")
+    add("--records", type=int, help="the larger size, and that of the ratios and words (default: %(default)s)")
     add("--others", nargs="*", choices=list(OTHERS), help="the other systems; without a value, none")
     add("--families", nargs="+", metavar="TEXT", help="only the families whose title contains one of these")
     add("--baseline", help="a commit, a clone, or the folder of an installed package (default: %(default)s)")

@@ -1,4 +1,4 @@
-"""Runs both parts of the stage for one configuration of Ringhold."""
+"""Runs the parts of the stage for one configuration of Ringhold."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
@@ -12,9 +12,11 @@ from ..systems.servers import NODES
 from .families import GROWTH, RINGHOLD, gap_table, measure
 from .ratios import ROUNDS, ratio_table
 from .stores import MongoDbStore, PostgreSqlStore, RingholdStore, new_folder
+from .words import MongoDbWords, PostgreSqlWords, RingholdWords, words_table
 
 OTHERS = {"mongodb": (MONGODB, MongoDbStore), "postgresql": (POSTGRESQL, PostgreSqlStore)}
-PARTS = ("families", "ratios")
+WORD_STORES = {"mongodb": MongoDbWords, "postgresql": PostgreSqlWords}
+PARTS = ("families", "ratios", "words")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,3 +45,7 @@ def tables(options: Options, parent: Path) -> Iterator[str]:
         with ExitStack() as stack:
             baseline = source_of(options.baseline, new_folder(parent, stack))
             yield ratio_table(start, options.records, baseline, options.rounds)
+    if "words" in options.parts:
+        others = {OTHERS[each][0]: partial(WORD_STORES[each], parent) for each in options.others}
+        ours = partial(RingholdWords, parent, engine=options.engine, nodes=options.nodes)
+        yield words_table({RINGHOLD: ours, **others}, options.records)

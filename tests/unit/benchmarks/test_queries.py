@@ -75,7 +75,7 @@ def test_failures_are_ranked_before_the_largest_gap() -> None:
 @pytest.mark.exhaustive
 def test_ringhold_answers_every_family_and_ratio(tmp_path, request) -> None:
     options = Options(nodes=1, records=400, others=(), baseline=str(request.config.rootpath), rounds=1)
-    larger, smaller, ratios = (each.splitlines()[2:] for each in tables(options, tmp_path))
+    larger, smaller, ratios, words = (each.splitlines()[2:] for each in tables(options, tmp_path))
     assert len(larger) == len(smaller) == len(generate_queries(generate_tickets(40)))
-    assert len(ratios) == 7
+    assert (len(ratios), len(words)) == (7, 6)
     assert [line for line in larger + smaller + ratios if "fail" in line] == []
