@@ -1,59 +1,48 @@
-"""Full-text search, ranked with BM25, on an index of terms. See docs/guide/recipes.md."""
+"""Ranks the results of a search by words with BM25. See docs/guide/recipes.md."""
 
 import math
-import unicodedata
-from collections import Counter, defaultdict
-from typing import Any, ClassVar
-
-from pydantic import BaseModel, computed_field
+import re
+from dataclasses import dataclass
+from statistics import fmean
 
 from ringhold import Client, Index, Record
 
 K1, B = 1.2, 0.75
 
 
-def words(text: str) -> list[str]:
-    folded = unicodedata.normalize("NFKC", text).casefold().replace("\ufe0f", " ")  # it follows many emoji
-    return "".join(char if unicodedata.category(char)[0] in "LMN" else " " for char in folded).split()
-
-
-class Article(BaseModel):
-    __indexes__: ClassVar = (Index("article_terms", "terms"), Index("article_lengths", "length"))
+@dataclass
+class Article:
+    __indexes__ = (Index("article_words", "text:words"),)
 
     text: str
 
-    @computed_field
-    def length(self) -> int:
-        return len(words(self.text))
 
-    @computed_field
-    def terms(self) -> list[str]:
-        found = words(self.text)
-        return [f"{term} {count} {len(found)}" for term, count in Counter(found).items()]
+def words(text: str) -> list[str]:
+    """It only affects the order, so it need not agree with the nodes in every case."""
+    return re.findall(r"[^\W_]+", text.casefold())
 
 
 def search(client: Client, query: str, limit: int = 10) -> list[tuple[Record[Article], float]]:
     articles = client.collection(Article, prefix="article/")
-    lengths: dict[Any, int] = dict(articles.count_by_value("article_lengths"))
-    total = sum(lengths.values())
-    total_length = sum(length * count for length, count in lengths.items())
-    if not total_length:
+    matches = [(each, words(each.value.text)) for each in articles.query({"text": {"$words": query}})]
+    if not matches:
         return []
-    scores: dict[bytes, float] = defaultdict(float)
-    for term in sorted(set(words(query))):
-        matches = client.find("article_terms", prefix=f"{term} ", with_records=False)
-        entries = {articles.key_of(match.key): match.index_value for match in matches}
-        idf = math.log(1 + (max(total - len(entries), 0) + 0.5) / (len(entries) + 0.5))
-        for key, entry in entries.items():
-            count, length = map(int, entry.split()[1:])
-            scores[key] += idf * count * (K1 + 1) / (count + K1 * (1 - B + B * length * total / total_length))
-    best = sorted(scores, key=lambda key: (-scores[key], key))[:limit]
-    return [(record, scores[record.key]) for record in articles.get_many(best) if record]
+    total, average = articles.count(), fmean(len(found) for _, found in matches) or 1
+    having = {term: articles.query({"text": {"$words": term}}).count() for term in set(words(query))}
+
+    def score(found: list[str]) -> float:
+        damping = K1 * (1 - B + B * len(found) / average)
+        return sum(
+            math.log((total + 1) / (count + 0.5)) * found.count(term) * (K1 + 1) / (found.count(term) + damping)
+            for term, count in having.items()
+        )
+
+    return sorted(((record, score(found)) for record, found in matches), key=lambda each: -each[1])[:limit]
 
 
 with Client() as client:
     articles = client.collection(Article, prefix="article/")
     articles.ensure_indexes()
-    articles.set("1", Article(text="Green tea"))
+    articles.set("1", Article(text="Green tea with lemon cake"))
     articles.set("2", Article(text="Tea cake"))
     print([record.key for record, _ in search(client, "cake, TEA")])  # [b'2', b'1']

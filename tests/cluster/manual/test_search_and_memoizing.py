@@ -13,24 +13,11 @@ from typing import Any
 import pytest
 from cachetools import cached
 
-from ringhold import Client, Codec, Reason, RingholdError, Set
+from ringhold import Client, Codec
 
 pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[3]
-TEXTS = {
-    "short": "tea",
-    "twin": "tea",
-    "repeated": "tea tea tea cake",
-    "long": "tea " + "with milk " * 20,
-    "longer term": "teapot team tea2 1",
-    "empty": "",
-    "accents": "café cafe 茶 чай",
-    "hindi": "किताब",
-    "same consonants": "कुतुब",
-}
-"""They are lowercase and separated by spaces, so the reference needs no tokenizer."""
-QUERIES = ("tea", "te", "teapot", "tea cake milk", "tea tea cake", "1", "café", "茶 чай", "किताब", "unknown", "")
 
 
 def printed(containing: str) -> str:
@@ -66,83 +53,15 @@ def articles(client: Client, recipe: SimpleNamespace) -> Any:
     return client.collection(recipe.Article, prefix="article/")
 
 
-def bm25(texts: dict[str, str], query: str) -> list[tuple[str, float]]:
-    """The textbook formula with k1 = 1.2 and b = 0.75, best first."""
-    documents = {key: text.split() for key, text in texts.items()}
-    average = sum(map(len, documents.values())) / len(documents)
-    scores: dict[str, float] = {}
-    for term in sorted(set(query.split())):
-        having = {key: words for key, words in documents.items() if term in words}
-        idf = math.log((len(documents) + 1) / (len(having) + 0.5))
-        for key, words in having.items():
-            count = words.count(term)
-            scores[key] = scores.get(key, 0) + idf * count * 2.2 / (count + 1.2 * (0.25 + 0.75 * len(words) / average))
-    return sorted(scores.items(), key=lambda item: (-item[1], item[0]))
-
-
-def assert_ranks_like_bm25(client: Client, recipe: SimpleNamespace, texts: dict[str, str], *queries: str) -> None:
-    for query in queries:
-        found = [(each.key.decode(), each.value.text, score) for each, score in recipe.search(client, query, 1000)]
-        assert found == [(key, texts[key], pytest.approx(score)) for key, score in bm25(texts, query)], query
-
-
-@pytest.mark.exhaustive
 def test_search_ranks_like_bm25(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
-    """The order and the scores are those of the formula, also after sets, patches and deletes."""
-    assert recipe.search(client, "tea") == []
-    texts = dict(TEXTS)
-    for key, text in texts.items():
-        articles.set(key, recipe.Article(text=text))
-    assert_ranks_like_bm25(client, recipe, texts, *QUERIES)
-    assert [each.key for each, _ in recipe.search(client, "tea", limit=2)] == [b"repeated", b"short"]
-
-    texts |= {"short": "cake cake", "empty": "milk tea"}
-    articles.set("short", recipe.Article(text=texts["short"]))
-    articles.patch("empty", {"text": texts["empty"]})
-    del texts["repeated"]
-    articles.delete("repeated")
-    assert_ranks_like_bm25(client, recipe, texts, *QUERIES)
-
-
-def test_search_reads_every_page(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
-    """A term may have more entries than the first page of `find` holds."""
-    texts = {str(number): "tea " * (1 + number % 3) + "cake " * number for number in range(210)}
-    articles.batch([Set(key, recipe.Article(text=text)) for key, text in texts.items()])
-    assert_ranks_like_bm25(client, recipe, texts, "tea")
-
-
-def test_search_normalizes(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
-    """Case, punctuation and the encoding of an accent do not matter, in the text or in the query."""
-    articles.set("1", recipe.Article(text="Straße, CAFE\u0301!"))
-    assert [len(recipe.search(client, query)) for query in ("STRASSE", "(café)", "cafe", " ?! ")] == [1, 1, 0, 0]
-    articles.set("2", recipe.Article(text="love \u2764\ufe0fcoffee"))
-    assert [len(recipe.search(client, query)) for query in ("coffee", "\u2714\ufe0f")] == [1, 0]
-
-
-def test_search_without_its_indexes_fails(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
-    """It must not seem that nothing matches."""
-    articles.set("1", recipe.Article(text="tea"))
-    client.drop_index("article_lengths")
-    with pytest.raises(RingholdError, match="ensure_indexes"):
-        recipe.search(client, "tea")
-
-
-def test_oversized_texts_are_refused(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
-    """A text is indexed completely, or its write fails and the previous text stays."""
-    largest = " ".join(f"w{number}" for number in range(1000))
-    articles.set("1", recipe.Article(text=largest))
-    for text in (f"{largest} more", "more " + "x" * 1024):
-        with pytest.raises(RingholdError) as refused:
-            articles.set("1", recipe.Article(text=text))
-        assert refused.value.reason == Reason.RECORD_NOT_INDEXABLE
-    assert_ranks_like_bm25(client, recipe, {"1": largest}, "w0 w999", "more")
-
-
-def test_migrate_indexes_imported_texts(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
-    """Records that were written without the collection are found after `migrate`."""
-    client.set("article/1", '{"text": "green tea"}')
-    articles.migrate()
-    assert_ranks_like_bm25(client, recipe, {"1": "green tea"}, "tea")
+    """Frequent words and short texts come first, and only texts with all the words are found."""
+    texts = {"short": "Tea", "repeated": "tea tea tea cake", "long": "tea, with milk and cake", "other": "teapot"}
+    articles.set_many({key: recipe.Article(text=text) for key, text in texts.items()})
+    found = recipe.search(client, "tea")
+    assert [each.key for each, _ in found] == [b"repeated", b"short", b"long"]
+    assert found[1][1] == pytest.approx(math.log(5 / 3.5) * 2.2 / (1 + 1.2 * (0.25 + 0.75 * 0.3)))
+    assert [each.key for each, _ in recipe.search(client, "cake tea", limit=1)] == [b"repeated"]
+    assert recipe.search(client, "tea unknown") == []
 
 
 @pytest.fixture

@@ -34,7 +34,7 @@ from ringhold.node.state.statemachine import (
     records,
     rehearsal,
 )
-from ringhold.node.state.statemachine.derivation import ADDED_BYTES_MAX
+from ringhold.node.state.statemachine.derivation import ADDED_BYTES_MAX, ADDED_WORDS_BYTES_MAX
 from ringhold.ring import access, hashing, topology
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/limits.md").read_text()
@@ -58,6 +58,10 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "in one index": [field_values.ENTRIES_MAX, index_derivation.ENTRIES_BYTES_MAX],
     "in all indexes": [index_derivation.RECORD_ENTRIES_MAX, index_derivation.RECORD_ENTRIES_BYTES_MAX],
     "Entries of one request": [ADDED_BYTES_MAX],
+    "Different words": [field_values.WORD_ENTRIES_MAX],
+    "Word entries of a record": [index_derivation.RECORD_WORDS_MAX, index_derivation.RECORD_WORDS_BYTES_MAX],
+    "Word entries of a request": [ADDED_WORDS_BYTES_MAX],
+    "`$words`": [parsing.SEARCH_CHARACTERS_MAX],
     "New unique values": [commands.NEW_UNIQUE_VALUES_MAX],
     "Filter size": [parsing.FILTER_BYTES_MAX, parsing.CONDITIONS_MAX, parsing.OPERANDS_MAX],
     "Regular expressions": [patterns.PATTERNS_MAX, patterns.CHARACTERS_MAX, pattern_syntax.INSTRUCTIONS_MAX],
