@@ -98,7 +98,6 @@ def draw_steps(world: World) -> list[Step]:
     insert_with_rivals(steps, SetMany, replace(palette, dice=Dice(f"set_many {world.seed}")), call_s)
     insert_with_rivals(steps, PatchInFunction, replace(palette, dice=Dice(f"txn.patch {world.seed}")), call_s)
     steps += [(Start(call),) for call in last_calls(world, palette)]
-    steps += [(Start(call),) for call in draw_searches(replace(palette, dice=Dice(f"words {world.seed}")))]
     purges = [(Start(Purge()),)] if world.seed % PURGED_SEEDS == PURGED_SEEDS - 1 else []
     return [*steps, (Start(ReadWatches()),), *purges]
 
@@ -109,6 +108,7 @@ def last_calls(world: World, palette: Palette) -> Iterator[Call]:
     for name, chance, draw in ("clocks", TIMED_CHANCE, draw_by_the_clock), ("lent", BORROWING_CHANCE, draw_borrowing):
         if (dice := Dice(f"{name} {world.seed}")).chance(chance):
             yield from draw(replace(palette, dice=dice))
+    yield from draw_searches(replace(palette, dice=Dice(f"words {world.seed}")))
 
 
 def insert_with_rivals(steps: list[Step], kind: type[Call], palette: Palette, call_s: float) -> None:

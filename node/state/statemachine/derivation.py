@@ -16,8 +16,11 @@ from .operations import ENTRIES, REFUSAL, SET, Addition, Operation, record_conte
 
 ADDED_BYTES_MAX = 512 * KIB
 """Once the additions to a command have this size, its further records are refused, so that it fits into a frame."""
-ADDED_WORDS_BYTES_MAX = 8 * MIB
-"""The entries of indexes with `:words` count apart. They have up to three times the size of ordinary text."""
+ADDED_WORDS_BYTES_MAX = 2 * MIB
+"""The entries of indexes with `:words` count apart. They have about three times the size of ordinary text.
+
+Replicas take seconds to apply this much, so a higher limit would make the other requests of the partition time out.
+"""
 
 
 def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Container[str]) -> Sliced[list[Addition]]:
