@@ -225,7 +225,7 @@ class Patch(Conditional):
         if self.if_matches is not None:
             from ...core.language.filters.parsing import filter_text  # an application without filters starts faster
 
-            request.condition.matches = to_bytes("if_matches", filter_text(self.if_matches)).decode()
+            request.condition.matches = to_bytes("if_matches", filter_text(self.if_matches, "if_matches")).decode()
         request.upsert = check_bool("upsert", self.upsert)
         if not isinstance(self.add, Mapping | None):
             raise wrong_type("add", 'a mapping like {"total": 5}', self.add)
@@ -482,9 +482,10 @@ def fill_condition(
     """Sets the condition of a filled request. Raises InvalidRequest for several conditions, or an invalid version."""
     if version is None and if_absent is False and if_present is False:
         return
-    given = check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None)
-    if given > 1 or request.condition.HasField("matches"):
-        message = "a mutation takes only one of if_absent, if_present, if_version and a patch's if_matches"
+    if request.condition.HasField("matches"):
+        raise InvalidRequest(Reason.CONDITION_INVALID, "if_matches can't go with another condition")
+    if check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None) > 1:
+        message = "a mutation takes only one of if_absent, if_present and if_version"
         raise InvalidRequest(Reason.CONDITION_INVALID, message)
     target = request.condition.wrapped if request.condition.HasField("wrapped") else request.condition
     if if_absent:

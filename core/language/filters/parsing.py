@@ -174,7 +174,7 @@ class Filter:
             raise error if key is None else error.naming(key) from None
 
 
-def filter_text(given: Mapping[str, Any] | str) -> str:
+def filter_text(given: Mapping[str, Any] | str, name: str = "filter") -> str:
     """Encodes an application's filter as JSON, unchecked. Raises TypeError for an object without a JSON form.
 
     >>> filter_text({"total": {"$gt": Decimal("9.50")}, "day": date(2026, 1, 31)})
@@ -183,7 +183,7 @@ def filter_text(given: Mapping[str, Any] | str) -> str:
     if isinstance(given, str):
         return given
     if not isinstance(given, Mapping):
-        raise wrong_type("filter", "a dict or its JSON text", given)
+        raise wrong_type(name, "a dict or its JSON text", given)
     try:
         return _encode_given(given)
     except (ValueError, RecursionError) as error:

@@ -127,7 +127,7 @@ def test_a_url_has_endpoints_token_and_files(monkeypatch: pytest.MonkeyPatch) ->
         ("a:1?context=a&context=b", "once"),
         (":s3cret@", "needs endpoints"),
         (":s3cret@a", "port"),
-        (":s3cret%20@a:1", "characters"),
+        (":s3cret%20@a:1", "a space"),
         ("a:1?token_file=%00", "NUL"),
     ],
 )
