@@ -18,7 +18,6 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     Claim,
     Grant,
     PartName,
-    Report,
     TransactionStep,
     UniqueEntry,
 )
@@ -80,13 +79,8 @@ class AttemptClaims:
                 return []
             wanted[each.entry] = [each.key]
         await self._lock(wanted)
-        reports = await self._probe(pair for pair in self._other_candidates(wanted) if pair not in lost)
-        for report in reports:
-            # A build ignores locks, so a record can have got its entry after its part has reported what it loses.
-            if any(each in (report.otherwise if is_otherwise else report.then).lost for each in report.found):
-                message = "an index was being built on the records of the transaction; nothing was applied"
-                raise TryAgain(error_for(Reason.LOCKED, message, {"retry_after_ms": "50"}))
-        holders = holders_in(reports)
+        holders = await self._probe(pair for pair in self._other_candidates(wanted) if pair not in lost)
+        await self._check_are_kept(holders, is_otherwise=is_otherwise)
         for each in gained:
             if each.entry in holders:
                 refuse(branch, each.position, duplicate_refusal(each.entry, holders[each.entry][0]))
@@ -97,7 +91,7 @@ class AttemptClaims:
         """Add the claims of a command that is no transaction. Its home refuses the operations that would duplicate."""
         wanted = {entry: keys[:CANDIDATES_MAX] for entry, keys in islice(self._plan.wanted_claims.items(), GRANTS_MAX)}
         await self._lock(wanted)
-        holders = holders_in(await self._probe(dict.fromkeys([*self._other_candidates(wanted), *self._plan.suspects])))
+        holders = await self._probe(dict.fromkeys([*self._other_candidates(wanted), *self._plan.suspects]))
         # A grant without keys makes the home refuse the operations beyond the limit, instead of asking again.
         grants = [Grant(entry=entry) for entry in self._plan.wanted_claims if entry not in wanted]
         claimed: dict[bytes, Sequence[bytes]] = {}
@@ -164,20 +158,14 @@ class AttemptClaims:
         """(entry, key) of the other records that the stored claims name."""
         return [(entry, key) for entry, keys in self._stored.items() for key in keys if key not in wanted[entry]]
 
-    async def _probe(self, candidates: Iterable[tuple[bytes, bytes]]) -> list[Report]:
-        """Report which candidates have their entries. Their records stay locked.
-
-        If a candidate is one of the transaction's own records, its report also says what the transaction does to it.
-        """
+    async def _probe(self, candidates: Iterable[tuple[bytes, bytes]]) -> dict[bytes, list[bytes]]:
+        """The candidates that have their entries, by entry. Their records stay locked."""
         placed = [(group_of_key(key, self._partitions), (entry, key)) for entry, key in candidates]
         if not placed:
-            return []
-        own_keys = set(self._plan.keys)
+            return {}
         preparations = [
             PartToPrepare(
-                group,
-                TransactionStep.Prepare(probes=[UniqueEntry(entry=entry, key=key) for entry, key in some]),
-                self._plan.operations_by_group.get(group) if any(key in own_keys for _, key in some) else None,
+                group, TransactionStep.Prepare(probes=[UniqueEntry(entry=entry, key=key) for entry, key in some])
             )
             for group, some in in_parts(placed, PROBES_PER_PART_MAX)
         ]
@@ -188,15 +176,25 @@ class AttemptClaims:
             if isinstance(failure.error, KeysLocked):
                 self._plan.probed_keys = {key: None for _, (_, key) in placed[:GRANTS_MAX]}
             raise
-        return [report for _, report in prepared]
+        holders: dict[bytes, list[bytes]] = {}
+        for found in (each for _, report in prepared for each in report.found):
+            holders.setdefault(found.entry, []).append(found.key)
+        return holders
 
+    async def _check_are_kept(self, holders: KeysByEntry, *, is_otherwise: bool) -> None:
+        """Raises TryAgain if the transaction itself takes an entry from its holder.
 
-def holders_in(reports: Iterable[Report]) -> dict[bytes, list[bytes]]:
-    """The probed records that have their entries, by entry."""
-    holders: dict[bytes, list[bytes]] = {}
-    for found in (each for report in reports for each in report.found):
-        holders.setdefault(found.entry, []).append(found.key)
-    return holders
+        A build ignores locks, so a record can have got its entry after its part has reported what it loses.
+        """
+        own_keys, operations = set(self._plan.keys), self._plan.operations_by_group
+        groups = {group_of_key(key, self._partitions) for keys in holders.values() for key in keys if key in own_keys}
+        groups &= operations.keys()
+        again = [PartToPrepare(group, TransactionStep.Prepare(), operations[group]) for group in sorted(groups)]
+        for _, report in await self._parts.prepare(again, may_wait=False):
+            lost = (report.otherwise if is_otherwise else report.then).lost
+            if any(each.key in holders.get(each.entry, ()) for each in lost):
+                message = "an index was being built on the records of the transaction; nothing was applied"
+                raise TryAgain(error_for(Reason.LOCKED, message, {"retry_after_ms": "50"}))
 
 
 def holders_to_name(stored: Sequence[bytes], holders: Sequence[bytes], keys_max: int) -> list[bytes]:

@@ -157,8 +157,8 @@ def answer_before_the_finishes() -> Iterator[None]:
 def void_claim_taken_without_a_check() -> Iterator[None]:
     """A gateway takes every claim for void, and probes no record."""
 
-    async def probe(*_: Any) -> list[Any]:
-        return []
+    async def probe(*_: Any) -> dict[bytes, list[bytes]]:
+        return {}
 
     with patched(seams.CLAIMING_PROBE, lambda _: probe):
         yield
