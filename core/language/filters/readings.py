@@ -9,13 +9,15 @@ from decimal import Decimal
 from itertools import chain
 from typing import Any, Literal, TypeAlias
 
+from ringhold.api.errors import InvalidRequest
+
 from ..indexes.conversions import Conversion
 from ..indexes.index_definitions import FIRST_RULES, IndexDefinition
 from ..indexes.index_fields import IndexField, own_path
 from ..indexes.time_zones import TimeZone, are_alike
 from ..values.comparisons import Operator
 from ..values.paths import Path, names_of, position_of
-from .parsing import CONVERSIONS, LOGICAL, Filter, encode_canonical, has_operators, parse_json
+from .parsing import CONVERSIONS, LOGICAL, Filter, encode_canonical, has_operators, parse_filter, parse_json
 
 FieldReading: TypeAlias = Literal[Conversion.NUMBER] | TimeZone
 """What a filter may borrow: that the strings of a field are numbers, or the zone of its times without an offset."""
@@ -56,10 +58,19 @@ def without_positions(path: Path) -> Path:
     return path[:1] + tuple(name for name in path[1:] if position_of(name) is None)
 
 
+def read_as(wanted: Filter, readings: Readings) -> Filter:
+    """The filter with these readings. Raises InvalidRequest if it has no room even for the numbers."""
+    try:
+        return parse_filter(with_readings(wanted, readings))
+    except InvalidRequest:
+        # Each operand has all transitions of its zone. Without one, a time that needs it is an error, not a miss.
+        numbers = {path: each for path, each in readings.items() if each is Conversion.NUMBER}
+        return parse_filter(with_readings(wanted, numbers))
+
+
 def with_readings(wanted: Filter, readings: Readings) -> str:
     """The text of a filter whose operands have these readings, unless they name one themselves.
 
-    >>> from ringhold.core.language.filters.parsing import parse_filter
     >>> with_readings(parse_filter('{"a": {"$in": [1, "1"]}, "b": 1}'), {("a",): Conversion.NUMBER})
     '{"a":{"$in":[{"$numberDecimal":"1"},"1"]},"b":1}'
     """

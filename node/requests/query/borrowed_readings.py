@@ -18,7 +18,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from ringhold.api.errors import InvalidRequest, Reason, RingholdError
+from ringhold.api.errors import Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.aggregates.aggregations import Field, Function, check_sizes
 from ringhold.core.language.filters.conditions import paths_of
@@ -28,7 +28,7 @@ from ringhold.core.language.filters.readings import (
     Readings,
     agreed_readings,
     may_lend,
-    with_readings,
+    read_as,
     without_positions,
 )
 from ringhold.core.language.indexes.conversions import Conversion
@@ -91,21 +91,13 @@ class Borrower:
             return self.request
         request = copy(self.request)
         if not self.filter.open_paths.keys().isdisjoint(readings):
-            selection_in(request).filter = self._filter_with(readings)
+            selection_in(request).filter = read_as(self.filter, readings).text
         if isinstance(request, queries_pb2.AggregateRequest):
             aggregation = request.aggregation
             aggregation.group_by[:] = [_field_with(each, readings, None) for each in aggregation.group_by]
             for measure in aggregation.measures:
                 measure.field = _field_with(measure.field, readings, measure.function)
         return request
-
-    def _filter_with(self, readings: Readings) -> str:
-        try:
-            return parse_filter(with_readings(self.filter, readings)).text
-        except InvalidRequest:
-            # Each operand has all transitions of its zone. Without one, a time that needs it is an error, not a miss.
-            numbers = {path: each for path, each in readings.items() if each is Conversion.NUMBER}
-            return parse_filter(with_readings(self.filter, numbers)).text
 
     def declarations(self, catalog: KnownCatalog) -> dict[Path, list[Declaration]]:
         """For each open path that an index could lend a reading to, what all indexes on the prefix say about it."""

@@ -15,7 +15,7 @@ from ringhold.core.language.documents.relations import field_relates
 from ringhold.core.language.filters.missing_offsets import OffsetNeeded
 from ringhold.core.language.filters.parsing import Filter, parse_call_filter, parse_filter
 from ringhold.core.language.filters.patterns import RECORD_WORK_MAX, PatternBudget, PatternTooCostly
-from ringhold.core.language.filters.readings import readings_from, with_readings
+from ringhold.core.language.filters.readings import read_as, readings_from
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.core.language.slicing import Sliced
@@ -155,7 +155,7 @@ class PatchEvaluator:
         try:
             wanted = parse_filter(text)
             if wanted.open_paths and (readings := readings_from(self._ready_indexes(key), wanted)):
-                wanted = parse_filter(with_readings(wanted, readings))
+                wanted = read_as(wanted, readings)
             if not (yield from self._matches(wanted.of_call, value)):
                 raise NoMatch
         except InvalidRequest as error:  # such as OffsetNeeded

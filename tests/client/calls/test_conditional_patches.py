@@ -2,14 +2,14 @@
 
 import asyncio
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from model.cluster import ModelCluster
 from model.worlds import World
 from support.virtual_time import virtual_time
 
-from ringhold import Codec, ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, ModelMismatch, Patch
+from ringhold import Codec, ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, ModelMismatch, Patch, Set
 
 OPEN, CLOSED = {"status": "open"}, {"status": "closed"}
 
@@ -78,6 +78,9 @@ async def test_the_filter_reads_numbers_and_zones_as_a_query_does(client):
         await shop.patch("1", {"a": 1}, if_matches=not_late)
     await shop.create_index("i", fields=["price:number", "at:datetime:zone=Europe/Berlin"])
     assert await shop.patch("1", {"a": 1}, if_matches=dear | not_late)
+    await shop.set("2", {"price": "19.90", "at": noon.isoformat()})
+    too_many_for_zones = {"at": {"$in": [noon + timedelta(days=each) for each in range(300)]}}
+    assert await shop.patch("2", {"a": 1}, if_matches=dear | too_many_for_zones)
     await client.set("other/1", '{"price": "19.90"}')
     with pytest.raises(ConditionNotMet):
         await client.patch("other/1", {"a": 1}, if_matches=dear)
@@ -90,3 +93,14 @@ async def test_invalid_filters_change_nothing(client):
         with pytest.raises(InvalidRequest, match=problem):
             await client.patch("k", {"a": 1}, if_matches=wanted)
     assert (await client.get("k")).version == version
+
+
+@on_one_node
+async def test_a_typed_view_leaves_no_filter_to_the_nodes_and_checks_it_first(client):
+    tickets = client.with_codec(Codec.json(Ticket))
+    version = await client.set("a", '{"note": 0}')  # it is open by default
+    with pytest.raises(ModelMismatch):
+        await tickets.transact().then(Patch("a", {"note": 1}, if_matches={"status": {"$ne": "open"}})).commit()
+    with pytest.raises(TypeError, match="filter must be"):
+        await tickets.batch([Set("a", Ticket()), Patch("a", CLOSED, if_matches=5)])
+    assert (await client.get("a")).version == version

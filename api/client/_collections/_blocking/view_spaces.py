@@ -317,6 +317,8 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
 
     def _is_foreign(self, operation: Patch | CompareField) -> bool:
         """Whether an operation names only fields that the model ignores, so that it can't change an object."""
+        if isinstance(operation, Patch) and operation.if_matches is not None:  # a view's filter is about its objects
+            return False
         names = first_names(operation)
         if not names or any(map(self._has_field, names)):
             return False
@@ -336,7 +338,7 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
     def _whole_patch(self, given: Patch) -> Patch | None:
         """The operation that the cluster can execute without the model, if there is one."""
         patch = self.patch_of(given.merge, options := options_of(given))
-        if given.if_matches is not None:
+        if self.condition_of(options) is not None:
             return None
         ttl_s, keep_ttl, upsert = ttl_options(options)
         kept = {name: options[name] for name in (*CONDITIONS, "request_id", "anchor", "upsert")}
