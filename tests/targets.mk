@@ -101,10 +101,14 @@ OTHER_PYTHON ?= $(shell own=$$($(INTERPRETER) -c 'import sys; print(sys.version_
 		for name in $(call pythons,3.$$minor); do \
 			"$$name" -c 'import ensurepip, venv' >/dev/null 2>&1 && echo "$$name" && break 2; done; done)
 
+# What differs between the versions. These tests are long, so they need a run of their own.
+VERSION_TESTS := tests/releases/test_other_python.py tests/cluster/local/test_lazy_imports.py
+
 .PHONY: test-other-python
 test-other-python: .venv/other-python/ready .venv/checks/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.15).
 	$(call reinstall,other-python)
-	REPLAY_PYTHON=$(CURDIR)/.venv/checks/bin/python $(call pytest_in,other-python) $(SIDE_BY_SIDE) $(OTHER_PYTHON_TESTS)
+	$(call pytest_in,other-python) $(SIDE_BY_SIDE) $(OTHER_PYTHON_TESTS)
+	REPLAY_PYTHON="$(CURDIR)/.venv/checks/bin/python" $(call pytest_in,other-python) --every=1 $(TIERS_OF_CI) $(VERSION_TESTS)
 
 .venv/other-python/ready: ENVIRONMENT_PYTHON = $(or $(OTHER_PYTHON),$(error No second version of Python 3.14 or newer \
 	is on the PATH or known to pyenv. Name one: make OTHER_PYTHON=...))
