@@ -74,7 +74,11 @@ def default_routes() -> Iterator[tuple[str, str]]:
 
 
 def rows_of(table: Path) -> list[list[str]]:
-    return [line.split() for line in table.read_text().splitlines()] if table.exists() else []
+    """Empty if the system lacks the table, or a sandbox forbids reading it: every node asks at its start."""
+    try:
+        return [line.split() for line in table.read_text().splitlines()]
+    except OSError:
+        return []
 
 
 def driver_of(interface: str) -> str:

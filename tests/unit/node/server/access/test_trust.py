@@ -5,6 +5,7 @@ import socket
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -15,6 +16,7 @@ from ringhold.api.errors import Unavailable
 from ringhold.core.wire.status import shortened_text
 from ringhold.node.server.access import unix_users
 from ringhold.node.server.access.caller import PROXY_HEADERS, Caller
+from ringhold.node.server.access.own_machine import container_gateways
 from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.access.unix_users import PeerSocket, UnknownUnixUser, unix_user_of
 
@@ -84,6 +86,15 @@ def test_a_container_advises_only_a_user(level, client: str) -> None:
     with pytest.raises(Unavailable, match="`docker exec CONTAINER ringhold user create root`") as refusal:
         trust.check_served(CALLERS[client])
     assert "RINGHOLD_TRUST" not in refusal.value.message
+
+
+def test_a_sandbox_that_forbids_the_routes_has_no_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
+    def forbidden(_path: Path) -> str:
+        raise PermissionError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_text", forbidden)
+        assert container_gateways() == frozenset()
 
 
 def test_a_client_that_the_kernel_does_not_identify_is_refused() -> None:
