@@ -38,6 +38,9 @@ READS = [
     queries_pb2.QueryRequest(criteria={"filter": '{"$or": [{"n": {"$in": [9, 3, 5]}}, {"n": 1}]}'}),
     queries_pb2.QueryRequest(criteria=CRITERIA, count_only=True),
     queries_pb2.AggregateRequest(criteria=CRITERIA),
+    queries_pb2.AggregateRequest(
+        criteria=CRITERIA, aggregation={"measures": [{"function": "FUNCTION_MAX", "field": "at"}]}
+    ),
 ]
 
 
@@ -106,7 +109,8 @@ def test_tokens_pass_between_the_releases(release, tmp_path):
     old.release = release
     with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
         client.create_index("by_n", fields=["n"])
-        client.batch([Set(f"{at}/{n}", json.dumps({"n": n, "odd": n % 2})) for at in "abcd" for n in range(RECORDS)])
+        values = [json.dumps({"n": n, "odd": n % 2, "at": f"2026-01-01T00:{n:02}:00Z"}) for n in range(RECORDS)]
+        client.batch([Set(f"{at}/{n}", value) for at in "abcd" for n, value in enumerate(values)])
         for prefix, gateways in ((b"b/", [old, new]), (b"c/", [new, old])):
             assert [result(gateways, each)[1] for each in changes(prefix)] == [RECORDS // 2] * 3
         expected = [result([old], each) for each in READS]

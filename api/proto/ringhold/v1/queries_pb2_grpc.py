@@ -78,7 +78,9 @@ class QueriesServicer(object):
     def Aggregate(self, request, context):
         """Aggregate returns partial results for the next records that meet the criteria. Call it until `next_page_token` is
         empty, and merge the groups of all `parts` by key: add counts and sums, and keep the lowest minimum and highest
-        maximum. Each record counts once, even if it changes in the meantime.
+        maximum. Each record counts once, even if it changes in the meantime. The call fails with RECORD_NOT_AGGREGATABLE
+        if times in several spellings could give the wrong extreme as text. With more than about 50 groups, any two offsets
+        or lengths of a fraction count: measure `FIELD:datetime`, or set `as_text`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
