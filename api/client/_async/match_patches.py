@@ -75,6 +75,9 @@ class AsyncMatchPatches:
                 return self._run.result()
             request.page_token = page.next_page_token
 
+    def interruption(self, error: RingholdError) -> RingholdError:
+        return self._run.interruption(error)
+
     async def _finish(self, page: PatchMatchesResponse) -> tuple[int, Refusals]:
         """Patches what the nodes have left of a page. Returns the number patched, and the refused keys with errors."""
         refusals: Refusals = []

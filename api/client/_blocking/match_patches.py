@@ -76,6 +76,9 @@ class MatchPatches:
                 return self._run.result()
             request.page_token = page.next_page_token
 
+    def interruption(self, error: RingholdError) -> RingholdError:
+        return self._run.interruption(error)
+
     def _finish(self, page: PatchMatchesResponse) -> tuple[int, Refusals]:
         """Patches what the nodes have left of a page. Returns the number patched, and the refused keys with errors."""
         refusals: Refusals = []

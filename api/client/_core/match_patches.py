@@ -72,7 +72,8 @@ class PatchRun:
 
     def interruption(self, error: RingholdError) -> PartlyPatched:
         """The error of a page that may have been applied, as a whole or in part."""
-        if error.reason in (Reason.REQUEST_EXPIRED, Reason.BAD_PAGE_TOKEN, Reason.READ_ONLY):
+        is_final = error.reason in (Reason.REQUEST_EXPIRED, Reason.BAD_PAGE_TOKEN, Reason.READ_ONLY)
+        if is_final or not self.progress.resume_token:
             self.progress = replace(self.progress, resume_token=None)
             remedy = "it can't be resumed"
         else:

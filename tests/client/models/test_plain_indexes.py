@@ -14,7 +14,7 @@ from model.cluster import client_of
 from pydantic import AliasChoices, BaseModel, Field
 from support.virtual_time import virtual_time
 
-from ringhold import AnyOf, Between, Codec, Incomplete, InvalidRequest, RingholdWarning
+from ringhold import AnyOf, Between, Codec, Incomplete, InvalidRequest, PartlyPatched, RingholdWarning
 from ringhold.api.client._collections._async.view_indexes import AsyncViewIndexes
 
 GUEST = UUID("abcdef12-0000-0000-0000-00000000000a")
@@ -201,6 +201,39 @@ async def test_a_number_that_becomes_text_after_the_probe_is_not_missed(monkeypa
             assert [await raced(keys_of), await raced(lambda query: query.count())] == [b"1", 1]
         with pytest.raises(Incomplete, match="may have been left out"):
             await raced(lambda query: query.delete())
+        with pytest.raises(PartlyPatched, match=r"may have been left out.*can't be resumed"):  # it invites no retry
+            await raced(lambda query: query.patch(add={"nights": 1}))
         for call in lookups(visits, (7,)):
             with pytest.raises((InvalidRequest, Incomplete), match="misreads the record"):
                 await raced(lambda _, call=call: call())
+
+
+@pytest.mark.filterwarnings("ignore:.*checks all records")
+@pytest.mark.parametrize(
+    ("name", "wanted", "new"),
+    [("at", {"$lte": STORED["at"]}, "2026-01-01T09:00:00-05:00"), ("price", {"$gte": "5"}, Decimal(100))],
+)
+@virtual_time
+async def test_a_patch_does_not_take_what_it_has_written_for_a_record_that_it_missed(name, wanted, new):
+    async with client_of() as client:
+        visits = await visits_of(client, [name])
+        assert await visits.patch_matches({name: wanted}, {name: new}, add={"nights": 1}) == 1
+        assert (await visits.get("1")).value.nights == 8
+
+
+@pytest.mark.filterwarnings("ignore:.*checks all records")
+@pytest.mark.parametrize(
+    ("name", "new"), [("at", datetime.fromisoformat("2026-01-01T09:00-05:00")), ("price", Decimal(100))]
+)
+@virtual_time
+async def test_a_transaction_finds_its_own_write_that_a_plain_index_would_misread(name, new):
+    async def write_and_query(txn):
+        query = txn.query(wanted := {name: {"$gte": STORED[name]}})
+        before = await query.count()
+        txn.set("2", VISIT.model_copy(update={name: new}))
+        txn.delete("3")
+        return before, await query.count(), await keys_of(txn.query(wanted))
+
+    async with client_of() as client:
+        visits = await visits_of(client, [name])
+        assert await visits.transaction(write_and_query) == (1, 2, b"12")

@@ -237,16 +237,28 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
                 return None
             return self.keys.checked(record.key, patch.applied_to(record.key, record.value))
 
+        finished: list[AsyncMatchPatches] = []
+
         async def run_pages(chosen: PlannedSelection) -> int:
             await check_readings(wanted, partial(calls.candidates, chosen))
             request.criteria.filter = chosen.criteria()["filter"]
             chosen.fill(request.criteria)
-            return await AsyncMatchPatches(
+            patches = AsyncMatchPatches(
                 client=self.client, request=request, options=options, key_prefix=self.prefix, by_model=by_model
-            ).run()
+            )
+            patched = await patches.run()
+            if chosen.probes and not request.dry_run:  # `run_planned` repeats them
+                chosen.probes = [each for each in chosen.probes if not each.may_find_change_of(patch.paths)]
+                finished.append(patches)
+            return patched
 
         await self.before_write()
-        return await run_planned(self.indexes, selection, run_pages, options.get("timeout"), writes=True)
+        try:
+            return await run_planned(self.indexes, selection, run_pages, options.get("timeout"), writes=True)
+        except RingholdError as error:
+            if not finished:
+                raise
+            raise finished[0].interruption(error) from error  # a retry would patch the records again
 
     # Ranges of keys
 

@@ -359,7 +359,7 @@ class PlannedPages:
     def _with_filter(
         self, send: Send, request: QueryRequest, accept: Callable[..., Any], chosen: PlannedSelection
     ) -> Any:
-        selection = self._selection
+        selection, chosen = self._selection, chosen.with_own_writes(request.own_writes)
 
         def advised(page: Any, *merged: Any) -> Any:
             if page.explanation.sorted_by and page.explanation.advice:

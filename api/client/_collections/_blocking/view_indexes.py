@@ -37,7 +37,7 @@ from ..indexes.plain_indexes import (
 )
 from ..queries.conditions import decoded_filter
 from ..queries.filters import all_of, text_of
-from ..queries.selections import PlannedSelection, for_indexes, indexed_fields
+from ..queries.selections import PlannedSelection, Probe, for_indexes, indexed_fields
 from ..schema.descriptors import Written
 from .collection_indexes import CollectionIndexes
 from .collection_queries import stored_query
@@ -66,7 +66,7 @@ class ViewIndexes(CollectionIndexes):
                         probe = self._spelling_probe(index, plain, chosen.given, as_written)
                         if not probe or self._first_key(index, probe, timeout) is None:
                             as_written.append(plain.field.path)
-                            passed.append((index, probe, plain.lack(is_spelling=True)))
+                            passed.append(Probe(index, probe, plain.lack(is_spelling=True), plain.text_path))
         return resting_on(passed, chosen.translated_for(replace(chosen.index_use, as_written=as_written or ())))
 
     def with_scans(self, selection: PlannedSelection, timeout: Duration | None) -> list[PlannedSelection]:
@@ -92,12 +92,12 @@ class ViewIndexes(CollectionIndexes):
                 if problem := self.misreading(index, probes, timeout):
                     warn_application(f"the query reads all records, which is slow, because {problem}")
                     return [chosen.translated_for(replace(use, scans=True))]
-                passed += [(index, *each) for each in probes]
+                passed += [Probe(index, *each, plain.text_path) for each in probes]
         use = replace(use, as_written=as_written, by_stored_name=by_stored_name)
         return [resting_on(passed, chosen.translated_for(use))]
 
     def repeat_probes(self, chosen: PlannedSelection, timeout: Duration | None, *, writes: bool) -> None:
-        for index, probe, lack in chosen.probes:
+        for index, probe, lack, _ in chosen.probes:
             if problem := self.misreading(index, [(probe, lack)], timeout):
                 raise left_out(problem) if writes else InvalidRequest(Reason.INDEX_NEEDED, problem)
 
@@ -285,9 +285,7 @@ class ViewLookup(Lookup):
         return lambda found, present: found.version == present.version and self.wanted.matches(present)
 
 
-def resting_on(
-    probes: Sequence[tuple[DeclaredIndex, Written | None, str]], chosen: PlannedSelection
-) -> PlannedSelection:
+def resting_on(probes: Sequence[Probe], chosen: PlannedSelection) -> PlannedSelection:
     if probes:
         chosen = copy(chosen)
         chosen.probes = probes

@@ -53,6 +53,10 @@ class PlainField:
         """Whether the index has as strings what the model loads as dates, times, decimals or UUIDs."""
         return self.read.conversion is not self.whole.conversion and not all(map(is_number, self.field.kinds))
 
+    @property
+    def text_path(self) -> str:
+        return self.field.path if self.is_text else ""
+
     def without_name(self, given: Mapping[str, Any]) -> Written | None:
         """The probe for the records that depend on a default or an earlier name. None if none can matter."""
         field, read = self.field, self.read

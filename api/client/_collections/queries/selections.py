@@ -14,13 +14,13 @@ from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice, starmap
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 import msgspec
 
 from ringhold.api.errors import InvalidRequest, format_key
-from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria
+from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria, OwnWrite
 from ringhold.core.language.filters.conditions import operands_in
 from ringhold.core.language.filters.parsing import ConditionParser, parse_filter
 from ringhold.core.language.filters.python_patterns import without_dialects
@@ -484,6 +484,20 @@ class IndexUse(msgspec.Struct, array_like=True, frozen=True):
     """Whether the call reads all records, because such an index would miss one."""
 
 
+class Probe(NamedTuple):
+    """A filter for the records that an index misreads because of what it lacks (plain_indexes.py)."""
+
+    known: DeclaredIndex
+    filter: Written | None
+    lack: str
+    text_path: str
+    """The field that the index compares as text, if any. The model itself may write such a record."""
+
+    def may_find_change_of(self, paths: Sequence[str]) -> bool:
+        own = f"{self.text_path}."
+        return any(own.startswith(f"{each}.") or each.startswith(own) for each in paths)
+
+
 class PlannedSelection:
     """The `filter`, the `order` and the `prefix` of a call whose index the cluster chooses.
 
@@ -492,8 +506,8 @@ class PlannedSelection:
     `translated_for` return the same selection with another translation.
     """
 
-    probes: Sequence[tuple[DeclaredIndex, Written | None, str]] = ()
-    """The probes of a view that must find no record for this translation, each with its index and what that lacks."""
+    probes: Sequence[Probe] = ()
+    """The probes of a view that must find no record for this translation."""
 
     def __init__(
         self, *, keys: CollectionKeys, given: Filter | None, order_by: OrderBy | None = None, may_scan: bool = True
@@ -633,6 +647,14 @@ class PlannedSelection:
             other.order.condition = condition_for_value(self._model, first) if use.adds_order_condition else {}
         other._translate(use)
         return other
+
+    def with_own_writes(self, writes: Sequence[OwnWrite]) -> "PlannedSelection":
+        """The translation for a transaction. No probe sees its writes, so it scans if an index would misread one."""
+        filters = (parse_filter(without_dialects(text_of(each.filter))) for each in self.probes if each.filter)
+        if writes and any(each.matches(write.value) for each in filters for write in writes):
+            use = msgspec.structs.replace(self.index_use, as_written=(), by_stored_name=(), scans=True)
+            return self.translated_for(use)
+        return self
 
     @property
     def may_use_index(self) -> bool:
