@@ -15,6 +15,7 @@ class FakeDecommission:
     calls: list[str] = field(default_factory=list)
     may_decommission: asyncio.Event = field(default_factory=asyncio.Event)
     may_recommission: asyncio.Event = field(default_factory=asyncio.Event)
+    cancelled: asyncio.Event = field(default_factory=asyncio.Event)
     removed: asyncio.Event = field(default_factory=asyncio.Event)
     refusal: RingholdError | None = None
     """If set, requests raise this error."""
@@ -36,6 +37,9 @@ class FakeDecommission:
     def _refuse(self) -> None:
         if self.refusal is not None:
             raise self.refusal
+
+    async def wait_until_cancelled(self) -> None:
+        await self.cancelled.wait()
 
     async def wait_until_removed(self) -> None:
         await self.removed.wait()

@@ -56,6 +56,9 @@ class SelfDecommission(Protocol):
     async def recommission_self(self) -> None:
         """Retry until this node is no longer LEAVING, or is REMOVED. Raises RingholdError if the cluster refuses."""
 
+    async def wait_until_cancelled(self) -> None:
+        """Return once this node has received a topology in which it is neither LEAVING nor REMOVED."""
+
     async def wait_until_removed(self) -> None:
         """Return once this node has received a topology in which it is REMOVED."""
 
@@ -226,26 +229,33 @@ class Shutdown:
         """Return the action that replaces the decommission. If it completes, `_stop_when_removed` stops the node."""
         self.warn("node_decommissioning", reason="the node serves until its last replica has moved")
         refused = asyncio.Event()
-        task = self.supervisor.spawn("decommission", self._decommission(refused))
+        requests = self._keep_requesting() if self.outlasts_refusal else self._request_once(refused)
+        task = self.supervisor.spawn("decommission", requests)
         try:
             return await self._wait_for_other_action(refused)
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)  # the supervisor reports exceptions
 
-    async def _decommission(self, refused: asyncio.Event) -> None:
-        """Request the decommission. A pod repeats that even after a success, because the cluster may cancel it."""
+    async def _keep_requesting(self) -> None:
+        """A pod repeats its request even after a success, because the cluster may cancel the decommission."""
         last_reason = ""
         while True:
             reason = await self._request_decommission()
             if reason and reason != last_reason:
                 self.warn("decommission_refused", reason=reason)
             last_reason = reason
-            if not self.outlasts_refusal:
-                if reason:
-                    refused.set()
-                return
             await self.clock.sleep(POLICY_CHECK_INTERVAL_S)
+
+    async def _request_once(self, refused: asyncio.Event) -> None:
+        """Set `refused` if the cluster keeps this node. A second request would undo an operator's recommission."""
+        if reason := await self._request_decommission():
+            self.warn("decommission_refused", reason=reason)
+        else:
+            await self.decommission.wait_until_cancelled()
+            self.warn("decommission_cancelled", reason="the node remains a member, and stops when no quorum needs it")
+            await self.guard.wait_until_safe()  # the usual cause is a removed node, whose groups have no spare replica
+        refused.set()
 
     async def _request_decommission(self) -> str:
         """Why the cluster refuses; empty if it has accepted."""

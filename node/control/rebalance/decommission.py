@@ -80,6 +80,11 @@ class Decommission:
             set(NodeState) - {NodeState.LEAVING},
         )
 
+    async def wait_until_cancelled(self) -> None:
+        """Return when this node has received a topology in which it is neither LEAVING nor REMOVED."""
+        while self._state in {NodeState.LEAVING, NodeState.REMOVED}:
+            await self._clock.sleep(RETRY_S)
+
     async def wait_until_removed(self) -> None:
         """Return when this node has received a topology in which it is REMOVED."""
         while (state := self._state) is not NodeState.REMOVED and not self._bootstrap.is_removed:

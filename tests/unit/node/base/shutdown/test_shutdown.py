@@ -326,6 +326,24 @@ async def test_a_pod_asks_again_if_the_cluster_has_cancelled_its_decommission() 
     await node.end()
 
 
+@virtual_time
+async def test_a_node_whose_decommission_is_cancelled_stops_when_no_quorum_needs_it() -> None:
+    """It does not ask again, because an operator may have recommissioned it."""
+    node = await started(FixedPolicy(StopAction.DECOMMISSION))
+    node.decommission.may_decommission.set()
+    node.guard.is_safe.clear()
+    await node.terminate()
+    await pass_time(60)
+    assert node.events == ["node_decommissioning"]
+    node.decommission.cancelled.set()
+    await pass_time(60)
+    assert node.events == ["node_decommissioning", "decommission_cancelled"]
+    node.guard.is_safe.set()
+    await pass_time(AFTER_CHECK_S)
+    assert (node.events[-1], node.decommission.calls) == (StopDecided(StopAction.STOP), ["decommission"])
+    await node.end()
+
+
 def refused(message: str) -> ChangeRefused:
     return ChangeRefused("CHANGE_REFUSED", message)
 
