@@ -87,7 +87,7 @@ def mark_restored(data_dir: Path) -> None:
     with reporting_failures(), preserving_access([data_dir]), ExitStack() as stack:
         further = [process_directory(data_dir, number) for number in further_nodes(data_dir)]
         paths = further if further and read_identity(data_dir) is None else [data_dir, *further]
-        directories = [stack.enter_context(locked_directory(path)) for path in paths]
+        directories = [stack.enter_context(locked_directory(path, if_in_use="stop this node first")) for path in paths]
         for directory in directories:
             identity, position = directory.identity(), directory.path / POSITION_FILE
             assert identity is not None, "only the directory of a node is locked"

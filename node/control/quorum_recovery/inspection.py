@@ -57,12 +57,15 @@ class StoppedNode:
 @contextmanager
 def open_stopped_node(path: Path) -> Iterator[StoppedNode]:
     """Lock the data directory and open its engine while the block runs. Raises UnusableDirectory."""
-    with locked_directory(path) as directory, _open_engine(directory) as node:
+    with (
+        locked_directory(path, if_in_use="stop all nodes of the cluster first") as directory,
+        _open_engine(directory) as node,
+    ):
         yield node
 
 
 @contextmanager
-def locked_directory(path: Path) -> Iterator[DataDirectory]:
+def locked_directory(path: Path, *, if_in_use: str) -> Iterator[DataDirectory]:
     """Lock the directory of a stopped node while the block runs, and create none. Raises UnusableDirectory."""
     if belongs_to_dev(path):
         nodes = ", ".join(map(str, dev_nodes(path)))
@@ -74,7 +77,7 @@ def locked_directory(path: Path) -> Iterator[DataDirectory]:
     try:
         directory = DataDirectory(path)
     except DataDirectoryInUse as error:
-        raise UnusableDirectory(f"{error}: stop all nodes of the cluster first") from error
+        raise UnusableDirectory(f"{error}: {if_in_use}") from error
     except DataDirectoryError as error:
         raise UnusableDirectory(str(error)) from error
     try:

@@ -217,6 +217,7 @@ def test_mark_changes_nothing_while_one_process_runs(ringhold: Ringhold, survivo
         ended = ringhold("mark", "--data-dir", str(survivor))
     assert (ended.code, len(list(survivor.rglob("synced-position")))) == (1, 2)
     assert "is in use" in ended.err
+    assert "stop this node first" in ended.err
 
 
 @pytest.mark.long
