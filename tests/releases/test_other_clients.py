@@ -93,10 +93,12 @@ def test_released_commands_with_these_nodes(release, tmp_path, monkeypatch):
             assert done.returncode == 0, (line, done.stderr)
     if release == RELEASE_0_11:  # the only one whose outputs are recorded
         changed = facts.unannounced(facts.breaks(recorded_outputs(), printed))
-        assert changed <= {
-            "json recover inspect",
-            "json config show",
+        of_problems = {  # the recorded single server was degraded, and this one is healthy
+            f"json {line}: {word}"
+            for line in ("health", "status", "status --watch")
+            for word in ("exit=1", ".problems[].message", ".problems[].reason")
         }
+        assert changed <= {"json recover inspect", "json config show", *of_problems}
 
 
 @pytest.mark.exhaustive

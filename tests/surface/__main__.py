@@ -40,7 +40,7 @@ def record(release):
         node.release = release
         with running_nodes([node]):
             running = f"outputs.output_surface({node.grpc!r}, {folder!r}) | outputs.http_surface({node.http!r})"
-            surface |= described_by(release, running)
+            surface |= described_by(release, f"outputs.with_problems({running}, {node.grpc!r})")
             node.terminate()
         surface |= described_by(release, f"outputs.stopped_surface({str(node.data_dir)!r})")
     surface |= openapi_surface(json.loads((package / "api" / "openapi.json").read_text()))

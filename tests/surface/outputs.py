@@ -86,14 +86,29 @@ def output_surface(endpoint, folder):
             code, output = run([*words, *options, "-o", "json"])
             if code == USAGE:
                 continue
-            documents = [json.loads(each) for each in output.splitlines()]
-            surface[f"json {line}"] = {f"exit={code}", *(word for each in documents for word in key_paths(each))}
+            surface[f"json {line}"] = json_words(code, output)
             if words[:2] == ["user", "create"]:
-                Path("token").write_text(documents[0]["token"])
+                Path("token").write_text(json.loads(output)["token"])
                 options += ["--token-file", "token"]
             else:
                 surface[f"plain {line}"] = column_words(run([*words, *options, "-o", "plain"])[1])
     return surface
+
+
+def with_problems(surface, endpoint):
+    """Add what commands report of a degraded cluster, because a single server is healthy. This freezes the cluster."""
+    from ringhold.api.backup.continuous.modes import next_mode  # older releases lack these
+    from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
+
+    with Client(endpoint) as client:
+        client.admin.backups.change_mode(next_mode(client.admin.backups.mode(), ClusterMode.KIND_FROZEN))
+    for line in ("health", "status", "status --watch"):
+        surface[f"json {line}"] |= json_words(*run([*line.split(), "--endpoints", endpoint, "-o", "json"]))
+    return surface
+
+
+def json_words(code, output):
+    return {f"exit={code}", *(word for line in output.splitlines() for word in key_paths(json.loads(line)))}
 
 
 def column_words(output):

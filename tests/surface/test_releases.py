@@ -79,6 +79,7 @@ def served(tmp_path_factory):
     folder = tmp_path_factory.mktemp("surface")
     with running_nodes(node_processes(folder, 1, ["--partitions", "2"])) as (node,):
         surface = outputs.output_surface(node.grpc, folder) | outputs.http_surface(node.http)
+        surface = outputs.with_problems(surface, node.grpc)
         node.terminate()
     return surface | outputs.stopped_surface(node.data_dir)
 
