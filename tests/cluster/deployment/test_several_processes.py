@@ -138,6 +138,7 @@ def test_a_single_node_grows_and_shrinks(tmp_path: Path) -> None:
         set_processes(a, 3)
         a.start()
         wait_for_members(client, ["a", "a~2", "a~3"])
+        client.admin.set_replication_factor(2)
         client.admin.decommission("a~3")
         wait_until(lambda: "process_removed process=3" in a.output, "the third process has ended")
         wait_until(lambda: a.http_status("/health/caught-up") == 200, "the others have caught up")
