@@ -126,8 +126,12 @@ class CrashRun:
             JOIN_S_MAX, lambda: self.lost is not None or simulator.membership.is_removed(leaving)
         ):
             simulator.history.add_violation(f"the node was not removed: {newest_topology(simulator.machines)}")
+        has_lost = self.lost is not None
         await self._remove_lost(simulator)
         if leaving in simulator.machines:
+            if has_lost and not simulator.membership.is_removed(leaving):
+                await self._join(simulator)  # the removal has cancelled the decommission, because too few would remain
+                await simulator.membership.change_topology(ClusterOperation(decommission=LEAVING))
             if not await holds_within(JOIN_S_MAX, lambda: simulator.membership.is_removed(leaving)):
                 simulator.history.add_violation(f"the node is still not removed: {newest_topology(simulator.machines)}")
             simulator.membership.check_left_all_groups(leaving)
