@@ -156,7 +156,7 @@ def access_list_of(answer: auth_pb2.ListAccessResponse) -> AccessList:
 
 
 def rules_of(access: AccessList) -> AccessRules:
-    """The listed rules, to try a change on. Nodes list only the first bytes of a hash, so zeros fill the rest."""
+    """The listed rules, to try a change on. Nodes list only the first bytes of a hash, so the rest is padding."""
     tokens = (
         Token(bytes.fromhex(each.id).ljust(HASH_BYTES), each.user, each.expires_at_ms, each.description)
         for each in access.tokens
