@@ -535,7 +535,7 @@ def test_an_outdated_plan_is_shown_again(served: Served) -> None:
     again = browser.post("plan", **form | {"effects": "of another plan"})
     assert "has changed since the plan" in again.text
     served.browser("nobody").post("sign-out")
-    assert browser.post("plan", **again.form).status == 303
+    assert browser.post("plan", **again.form).headers["Location"].endswith("done=unchanged")  # it was not cordoned
 
 
 @pytest.mark.long

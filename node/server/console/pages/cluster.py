@@ -154,8 +154,8 @@ async def change_node(visit: Visit) -> RenderedPage | web.Response:
             Reason.CHANGE_REFUSED, "the cluster has changed since the plan was made: check it again"
         )
         return await plan(visit)
-    await visit.run(change_request(visit, dry_run=False))
-    return visit.redirect(link("ring", done="changed"))
+    made = await visit.run(change_request(visit, dry_run=False))
+    return visit.redirect(link("ring", done="unchanged" if made.epoch == answer.epoch else "changed"))
 
 
 ROUTES: Final = (
