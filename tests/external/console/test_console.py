@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import shutil
 from collections.abc import Iterator
 from hashlib import sha256
 from itertools import product
@@ -535,6 +536,37 @@ def test_each_record_has_a_draft_that_outlasts_the_session(page: Page, shop: Sho
         expect(page.locator("#draft")).to_be_hidden()
         assert (shop.client.get(key).value != before) == (key == keys[0])
         shop.client.set(key, before)
+
+
+def test_the_answer_to_another_form_removes_no_draft(page: Page, shop: Shop) -> None:
+    """It says "Nothing was changed", as the answer to the editor can."""
+    shop.client.set("kept", "old")
+    page.goto(shop.url("record/edit?key=kept"))
+    page.get_by_label("Value").fill("mine")
+    shop.client.set("kept", "theirs")
+    page.get_by_role("button", name="Save").click()
+    expect(page.locator("#error")).to_contain_text("Nothing was saved")
+    page.wait_for_load_state()
+    page.goto(shop.url(f"plan?action=uncordon&node={shop.nodes[0].name}"))
+    page.get_by_role("button", name="Uncordon").click()
+    expect(page.get_by_role("status")).to_contain_text("Nothing was changed")
+    page.wait_for_load_state()
+    page.goto(shop.url("record/edit?key=kept"))
+    assert page.get_by_label("Value").input_value() == "mine"
+
+
+def test_a_draft_is_not_shown_in_another_cluster(browser: Browser, tmp_path: Path) -> None:
+    """One that answers at the same address later."""
+    nodes = node_processes(tmp_path, 1)
+    with browser.new_page() as page:
+        for _ in range(2):
+            with running_nodes(nodes):
+                page.goto(f"http://{nodes[0].http}/console/record/edit?key=k")
+                assert page.get_by_label("Value").input_value() == ""
+                page.get_by_label("Value").fill("draft")
+                page.reload()
+                expect(page.get_by_label("Value")).to_have_value("draft")
+            shutil.rmtree(nodes[0].data_dir)
 
 
 def test_a_deleted_record_is_created_again_from_its_draft(page: Page, shop: Shop) -> None:

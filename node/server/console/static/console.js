@@ -27,7 +27,9 @@ export function offerPause(resumed) {
 }
 
 // Where a page keeps what its reader needs later. That stays in this tab, and only its user gets it back.
-export const storageName = () => `${document.body.dataset.user} ${location.pathname}${location.search}`;
+// Another cluster may answer at this address later, as through a forwarded port, and have a user of the same name.
+const { cluster, user } = document.body.dataset;
+export const storageName = () => `${cluster} ${user} ${location.pathname}${location.search}`;
 
 // Links to this page at the other nodes that answered last. Behind a proxy their addresses would be of no use.
 function otherNodes() {
@@ -117,7 +119,8 @@ setTimeout(keepRefreshing, INTERVAL_MS);
 // A message about what was done is not repeated when the page is loaded again.
 const address = new URL(location);
 if (address.searchParams.has("ended")) sessionStorage.clear(); // after signing out, no record stays in the tab
-if (["saved", "unchanged"].includes(address.searchParams.get("done"))) sessionStorage.removeItem(sessionStorage.getItem("sent"));
+const isSaved = address.pathname.endsWith("/record") && ["saved", "unchanged"].includes(address.searchParams.get("done"));
+if (isSaved) sessionStorage.removeItem(sessionStorage.getItem("sent"));
 if (address.searchParams.has("done")) {
   address.searchParams.delete("done");
   history.replaceState(null, "", address);

@@ -5,7 +5,7 @@ const FIRST_WINDOW_S = 30;
 const GAP_S = 15; // no line is drawn over a longer time without samples
 
 const live = document.getElementById("live");
-const storageKey = `plots-${live.dataset.cluster}`;
+const storageKey = `plots-${document.body.dataset.cluster}`;
 const kept = JSON.parse(sessionStorage.getItem(storageKey)) ?? { points: [], sample: {}, time: 0 };
 
 const digits = (number) => number.toLocaleString("en", { maximumSignificantDigits: 3 });
