@@ -37,6 +37,12 @@ MUTATIONS_PER_COMMAND_MAX = 96
 NEW_UNIQUE_VALUES_MAX = 1_024
 """The values of unique indexes that the records of one command may gain."""
 
+NO_ROOM_FOR_ENTRIES = "the records before it have {size} bytes of index entries: write fewer at a time"
+"""The message for a record that is refused only because of those before it in its command. Clients resend it."""
+
+RESENT_MARK = b"\xffRh\x02"
+"""Follows the first REQUEST_ID_BYTES of the id under which a Python client resends such records."""
+
 COMMAND_NUMBER_BYTES_MAX = 4
 """The maximum length of the suffix that `command_id` adds: a slash and at most three digits."""
 

@@ -11,8 +11,9 @@ from ringhold.core.host.redirects import RedirectTarget
 from ringhold.core.language.arguments import Duration
 from ringhold.core.text.connection_failures import with_endpoint_advice
 
-from ...errors import Reason, RingholdError, Unavailable
+from ...errors import InvalidRequest, Reason, RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
+from .._core.batch import BatchCall
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.check_history import CheckHistory
 from .._core.checked_operations import CheckedOperations, is_short
@@ -157,7 +158,7 @@ class AsyncSender:
         if is_short(operations):
             whole = self.core.batch(operations, request_id, timeout)
             outside = note_batch(self.core.routing, operations)
-            results = whole.results(await self.connections.run_all(whole.calls, self.outcome_of))
+            results = whole.results(await self._batch_outcomes(whole.calls))
         else:
             checked = CheckedOperations(operations, self.core.config.message_bytes_max)
             outside = note_batch(self.core.routing, operations)
@@ -177,8 +178,19 @@ class AsyncSender:
         for markers in batch.markers(self.core.routing):  # they use up the caller's request ID
             batch.check(markers, await self.connections.run_all(markers.calls, self.outcome_of))
         for chunk in batch.chunks():
-            batch.record(chunk, await self.connections.run_all(chunk.calls, self.outcome_of))
+            batch.record(chunk, await self._batch_outcomes(chunk.calls))
         return batch.results
+
+    async def _batch_outcomes(self, calls: Sequence[BatchCall]) -> list[list[OperationResult] | RingholdError]:
+        outcomes = await self.connections.run_all(calls, self.outcome_of)
+        for call, results in zip(calls, outcomes, strict=True):
+            if isinstance(results, list) and InvalidRequest in map(type, results):
+                from .._core.long_batch import LeftOver
+
+                left_over = LeftOver(call=call, results=results)
+                for again in left_over.calls():
+                    left_over.record(await self.outcome_of(again))
+        return outcomes
 
     async def sort_if_long(self, call: SetMany, timeout: Duration | None) -> None:
         if call.is_long:

@@ -33,7 +33,7 @@ class BatchCall(Call[list[OperationResult]]):
         partitions: Sequence[int | None] | None = None,
         encoded: Sequence[kv_pb2.Operation] = (),
     ) -> None:
-        self._operations = operations
+        self.operations = operations
         self._request = kv_pb2.BatchRequest(request_id=request_id)
         if not encoded:
             self._requests = [add_operation(self._request, operation) for operation in operations]
@@ -44,7 +44,7 @@ class BatchCall(Call[list[OperationResult]]):
         self._keys = [request.key for request in self._requests]
         super().__init__(context, self._keys[0] if self._keys else None, timeout_s)
         self._attempt_timeout_s = context.config.bulk_attempt_timeout_s
-        self._request_id = request_id
+        self.request_id = request_id
         self._partitions = partitions
         self._groups: list[RetryGroup] = []
         self._sent: list[RetryGroup] = []
@@ -61,6 +61,11 @@ class BatchCall(Call[list[OperationResult]]):
     def encoded(self) -> Sequence[kv_pb2.Operation]:
         return self._request.operations
 
+    def part(self, positions: Sequence[int], request_id: bytes) -> "BatchCall":
+        """A new call with some of the operations."""
+        operations, encoded = [self.operations[at] for at in positions], [self.encoded[at] for at in positions]
+        return BatchCall(self._context, self._timeout_s, operations, request_id, encoded=encoded)
+
     def start(self, now: float) -> Effect[list[OperationResult]]:
         return super().start(now) if self._requests else Finish([])
 
@@ -71,7 +76,7 @@ class BatchCall(Call[list[OperationResult]]):
         routing = self._context.routing
         if not self._groups:
             partitions = self._partitions or [routing.partition_of(key) for key in self._keys]
-            self._groups = group_operations(self._operations, self._keys, partitions, self._request_id)
+            self._groups = group_operations(self.operations, self._keys, partitions, self.request_id)
         without_anchor = []
         for group in self._groups:
             retries = group.retries
@@ -90,7 +95,7 @@ class BatchCall(Call[list[OperationResult]]):
 
     def _anchors_request(self) -> kv_pb2.BatchRequest:
         """Builds a batch that asks for each named group's anchor. For other groups it reads a key, for the log time."""
-        request = kv_pb2.BatchRequest(request_id=self._request_id)
+        request = kv_pb2.BatchRequest(request_id=self.request_id)
         for group in self._sent:
             if not group.is_named:
                 request.operations.add().get.key = self._keys[group.positions[0]]
@@ -159,7 +164,7 @@ class BatchCall(Call[list[OperationResult]]):
         request = self._request
         if len(self._sent) < len(self._groups):  # only a retry pays for a copy
             operations = [request.operations[position] for position in self._sent_positions()]
-            request = kv_pb2.BatchRequest(operations=operations, request_id=self._request_id)
+            request = kv_pb2.BatchRequest(operations=operations, request_id=self.request_id)
         return self._send(request, now, self._handle_response, self._handle_error)
 
     def _sent_positions(self) -> list[int]:
@@ -230,7 +235,7 @@ class BatchCall(Call[list[OperationResult]]):
             if not group.is_complete:
                 group.record_deadline()
             results.update(group.results)
-        return Finish([results[position] for position in range(len(self._operations))])
+        return Finish([results[position] for position in range(len(self.operations))])
 
 
 def is_transient(error: RingholdError) -> bool:

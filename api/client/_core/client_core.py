@@ -22,7 +22,7 @@ from ringhold.core.language.arguments import (
     to_bytes,
     wrong_type,
 )
-from ringhold.core.wire.commands import is_drawn
+from ringhold.core.wire.commands import REQUEST_ID_BYTES, RESENT_MARK, is_drawn
 from ringhold.core.wire.hash_tags import home_key_of
 from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, keys_of_transaction
 
@@ -247,6 +247,10 @@ class ClientCore:
         )
 
     def _batch_id(self, operations: Iterable[Operation], request_id: bytes | None) -> bytes:
+        if isinstance(request_id, bytes) and request_id.startswith(RESENT_MARK, REQUEST_ID_BYTES):
+            from .long_batch import NOT_REPEATABLE
+
+            raise InvalidRequest(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)  # it would apply the other writes again
         for each in operations:
             if (given := getattr(each, "request_id", None) or request_id) and isinstance(each, Mutation):
                 check_repetition(given, each.anchor)

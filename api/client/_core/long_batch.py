@@ -11,16 +11,25 @@ differ. So a batch that is cut first uses up the caller's id in each partition t
 whose condition fails. The partition stores that outcome, and rejects any other command with the same id.
 """
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 
 from ringhold.core.language.arguments import to_bytes
-from ringhold.core.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
+from ringhold.core.wire.commands import (
+    DRAWN_BYTES,
+    DRAWN_MARK,
+    NO_ROOM_FOR_ENTRIES,
+    REQUEST_ID_BYTES,
+    RESENT_MARK,
+    is_drawn,
+)
 from ringhold.core.wire.status import LOGGED_REFUSALS
 
-from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
+from ...errors import TRANSIENT_ERRORS, InDoubt, InvalidRequest, Reason, RingholdError, error_for
 from ...limits import Limits
 from ..operations import Delete, Get, Operation, Touch
+from .batch import BatchCall
 from .checked_operations import CheckedOperations
 from .retry_groups import OperationResult
 from .retry_state import without_doubt
@@ -44,6 +53,9 @@ NOT_REPEATABLE = (
     "this batch needs several requests, but an anchor or the ID of an InDoubt belongs to only one: "
     "resolve each InDoubt, or repeat the batch with the request_id that you first gave it and no anchors"
 )
+
+NO_ROOM_MESSAGE = re.compile(NO_ROOM_FOR_ENTRIES.format(size="[0-9]+"))
+"""It must match from the start, because other messages quote keys and values."""
 
 CHUNK_MARK = b"c"
 """Follows a generated id in a chunk, so that the id is recognized if the caller takes it from an InDoubt."""
@@ -122,7 +134,7 @@ class LongBatch:
         self._has_sent = True
         self.results += results
         # Such a write may still be applied, or be repeated by the caller. No later write to its key may overtake it.
-        if cause := next((each for each in results if isinstance(each, (InDoubt, *TRANSIENT_ERRORS))), None):
+        if cause := temporary_error_in(results):
             self.results += [not_sent(cause)] * (len(self._operations) - len(self.results))
 
     def _may_fit(self) -> bool:
@@ -148,6 +160,52 @@ class LongBatch:
             return is_drawn(self._given_id) and self._given_id.startswith(CHUNK_MARK, REQUEST_ID_BYTES)
         writes = (each for each in self._operations if not isinstance(each, Get))
         return is_drawn(self._given_id) or any(each.anchor and not each.request_id for each in writes)
+
+
+class LeftOver:
+    """Resends the writes of a call that found no room for their index entries, and updates its `results`.
+
+    A client can't foresee how many entries its values have. But the refusals are stored outcomes, so a repeated batch
+    resends the same writes under the same ids. `record` the outcome of each of `calls` before taking the next.
+    """
+
+    def __init__(self, *, call: BatchCall, results: list[OperationResult]) -> None:
+        self._call = call
+        self._results = results
+        self._positions: list[int] = []
+
+    def calls(self) -> Iterator[BatchCall]:
+        """Each is shorter than the one before, because a command always has room for its first record."""
+        request_id = self._call.request_id
+        while positions := self._left_over():
+            self._positions = positions
+            if cause := temporary_error_in(self._results):  # as for a further chunk
+                self.record(not_sent(cause))
+                return
+            request_id = chunk_id(request_id, -1)[:REQUEST_ID_BYTES] + RESENT_MARK
+            yield self._call.part(positions, request_id)
+
+    def record(self, outcome: list[OperationResult] | RingholdError) -> None:
+        for number, position in enumerate(self._positions):
+            self._results[position] = outcome if isinstance(outcome, RingholdError) else outcome[number]
+
+    def _left_over(self) -> list[int]:
+        """Leaves out a write that would overtake a later one to its key."""
+        positions, overtaken = [], set()
+        for position, operation in reversed(list(enumerate(self._call.operations))):
+            if isinstance(operation, Get):
+                continue
+            key, result = to_bytes("key", operation.key), self._results[position]
+            has_no_room = isinstance(result, InvalidRequest) and NO_ROOM_MESSAGE.match(result.message)
+            if has_no_room and not operation.request_id and key not in overtaken:
+                positions.append(position)
+            else:
+                overtaken.add(key)
+        return positions[::-1]
+
+
+def temporary_error_in(results: Sequence[OperationResult]) -> RingholdError | None:
+    return next((each for each in results if isinstance(each, (InDoubt, *TRANSIENT_ERRORS))), None)
 
 
 def may_be_cut(checked: CheckedOperations) -> bool:

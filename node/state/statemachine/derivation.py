@@ -9,6 +9,7 @@ from collections.abc import Container, Sequence
 from ringhold.api.limits import KIB, MIB
 from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.core.language.slicing import Sliced
+from ringhold.core.wire.commands import NO_ROOM_FOR_ENTRIES
 
 from .cost import ENTRY_WORK, decoding_work
 from .encoding import NO_INDEXES, decode_indexes, encode_derived, value_of
@@ -45,8 +46,7 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
             elif indexes.direct.work:
                 work = indexes.direct.work + len(value)
             if entries and (size >= ADDED_BYTES_MAX or words_size >= ADDED_WORDS_BYTES_MAX):
-                problem = f"the records before it have {size + words_size} bytes of index entries"
-                raise NotIndexable(f"{problem}: write fewer at a time")
+                raise NotIndexable(NO_ROOM_FOR_ENTRIES.format(size=size + words_size))
         except NotIndexable as error:
             additions.append((position, REFUSAL, str(error).encode()))
             yield len(content)

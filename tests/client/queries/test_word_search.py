@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from contextlib import asynccontextmanager
 from contextvars import Context
 from dataclasses import dataclass, field
 
@@ -12,7 +13,8 @@ from pydantic import AliasChoices, BaseModel, Field
 from support.shortcuts import eager_shortcuts, forced_ways
 from support.virtual_time import virtual_time
 
-from ringhold import Codec, Index, InvalidRequest, ModelMismatch, Unsupported
+from ringhold import Codec, Delete, Increment, Index, InvalidRequest, ModelMismatch, Set, Unsupported
+from ringhold.core.wire.commands import RESENT_MARK
 
 pytestmark = pytest.mark.long
 
@@ -200,6 +202,39 @@ async def test_long_texts_are_written_together_patched_and_rebuilt():
         await view.create_index("by_n", fields=["n:default=0"])
         await view.rebuild_index("by_words_of_the_title", fields=["title:words:was=name"])
         assert await keys_of(view.query({"title": {"$words": "jam word5199"}})) == [b"0"]
+
+
+ARTICLE = b'{"title": "%b"}' % b" ".join(b"word%d" % number for number in range(40))
+
+
+@asynccontextmanager
+async def client_with_room_for_three_articles():
+    with replaced("ADDED_WORDS_BYTES_MAX", 1_500, "ringhold.node.state.statemachine.derivation"):
+        async with client_of(3) as client:
+            await client.create_index("i", prefix="t/", fields=["title:words"])
+            yield client
+
+
+@virtual_time
+async def test_articles_beyond_the_room_of_a_command_are_all_written():
+    async with client_with_room_for_three_articles() as client:
+        versions = await client.set_many({f"t/{{{number % 2}}}{number}": ARTICLE for number in range(30)})
+        assert versions == [(await client.get(f"t/{{{number % 2}}}{number}")).version for number in range(30)]
+        assert await client.query({"title": {"$words": "word39"}}, prefix="t/").count() == 30
+
+
+@virtual_time
+async def test_a_repeated_batch_resends_no_article_twice_and_none_out_of_order():
+    async with client_with_room_for_three_articles() as client:
+        writes = [Set(f"t/{{a}}{number}", ARTICLE) for number in range(10)]
+        operations = [*writes, Set("t/{a}8", ARTICLE), Delete("t/{a}9"), Increment("{a}n")]
+        first, again = [await client.batch(operations, request_id=b"id", raise_on_error=False) for _ in range(2)]
+        assert list(map(str, first)) == list(map(str, again))
+        assert [at for at, each in enumerate(first) if isinstance(each, InvalidRequest)] == [9]
+        assert first[8] < first[10] == (await client.get("t/{a}8")).version
+        assert not await client.exists("t/{a}9")
+        with pytest.raises(InvalidRequest, match="needs several requests"):  # the ID in the InDoubt of a resent write
+            await client.batch([Increment("{a}n")], request_id=bytes(16) + RESENT_MARK)
 
 
 @virtual_time
