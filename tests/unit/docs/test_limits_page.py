@@ -93,7 +93,7 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "commit decisions": [parts.DECISIONS_MAX],
     "waiting for locks": [lock_queues.WAITING_KEYS_MAX],
     "edits in a patch": [json_texts.DEPTH_MAX, merge_patch.SUMS_MAX, edits.EDITS_MAX],
-    "filters in a patch": [edits.FILTERS_BYTES_MAX, lists.OPERAND_BYTES_MAX],
+    "filters of `remove_where`": [edits.FILTERS_BYTES_MAX, lists.OPERAND_BYTES_MAX],
     "Added number": [merge_patch.DIGITS_MAX, merge_patch.EXPONENT_MAX],
     "Time zone names": [edits.ZONE_USES_MAX],
     "Stored records patched": [rehearsal.READ_BYTES_MAX],
