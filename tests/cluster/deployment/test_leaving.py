@@ -4,6 +4,7 @@ import json
 import signal
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -217,6 +218,32 @@ def test_scaling_up_recommissions_a_leaving_pod(fake: FakeKubernetes, slow: Sequ
     assert not identity_of(node).left
     node.start()
     node.wait_until_ready()
+
+
+@pytest.mark.exhaustive
+def test_a_node_stops_as_a_member_if_a_removal_cancels_its_leaving(tmp_path: Path) -> None:
+    """It first serves until the replicas of the removed node are rebuilt, so no partition loses its quorum."""
+    first, second, dead, leaving = nodes = node_processes(tmp_path, 4, [*FEW_PARTITIONS, "--on-sigterm", "leave"])
+    with running_nodes(nodes), Client([first.grpc, second.grpc], timeout=60) as client:
+        for key in KEYS:
+            client.set(key, key)
+        dead.kill()
+        wait_until(lambda: "DEAD" in {each.liveness for each in client.admin.topology().nodes}, "the node is dead")
+        leaving.signal(signal.SIGTERM)
+        wait_until(lambda: states_of(client)[leaving.name] == "LEAVING", "it leaves")
+
+        def is_removed() -> bool:
+            with suppress(ChangeRefused):  # while a moving partition changes its leader
+                client.admin.change(RemoveNode(dead.name))
+            return dead.name not in states_of(client)
+
+        wait_until(is_removed, "the dead node is removed")
+        assert leaving.wait(LEAVE_S) == 0
+        assert f"decommission_cancelled node={leaving.name}" in leaving.output
+        assert not identity_of(leaving).left
+        assert [client.get(key).value for key in KEYS] == KEYS
+        first.kill()  # a SIGTERM would ask for a decommission
+        second.kill()
 
 
 @pytest.mark.exhaustive
