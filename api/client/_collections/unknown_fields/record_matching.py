@@ -13,7 +13,7 @@ from msgspec.json import encode
 
 from .doubts import Departure, Doubt, doubt_about
 from .given_objects import GivenObject, History, LoadedNumber
-from .handed_out import HandedOut
+from .handed_out import ROUNDED_TYPES, HandedOut
 from .part_origins import Contents, Matching
 from .stored_digits import doubt_about_digits, loaded_numbers, match_numbers
 from .stored_record import StoredRecord
@@ -65,6 +65,10 @@ class RecordMatching:
 
     def handed_out_ids(self) -> Iterator[int]:
         return (id(each.value) for given in self._given for each in given.snapshot.walk())
+
+    def has_handed_out_numbers(self) -> bool:
+        parts = (each for given in self._given for each in given.snapshot.walk())
+        return any(isinstance(each, ROUNDED_TYPES) for part in parts for each in part.members.values())
 
     @cached_property
     def numbers(self) -> dict[int, LoadedNumber]:

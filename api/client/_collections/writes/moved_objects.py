@@ -99,7 +99,8 @@ class MovedObjects:
             while self._unindexed:
                 source = self._unindexed.pop()
                 self._sources |= dict.fromkeys(source.matching.handed_out_ids(), source)
-                self._numbers |= {at: (source.key, each) for at, each in source.matching.numbers.items()}
+                if source.matching.has_handed_out_numbers():  # tracing them costs as much as a write of the record
+                    self._numbers |= {at: (source.key, each) for at, each in source.matching.numbers.items()}
             containers = new.containers()
             for part in reversed(containers):  # the inner ones first, which may come from a third record
                 found = self._sources.get(id(part.value))
