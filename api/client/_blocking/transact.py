@@ -2,7 +2,7 @@
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
 import warnings
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Self
 
 from ringhold.core.language.arguments import (
@@ -16,6 +16,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 from .._core.client_core import ClientCore
 from ..operations import (
     Comparison,
+    Get,
     Operation,
     branch_of,
     comparison_of,
@@ -65,10 +66,12 @@ class Transaction:
     def _writes_otherwise(self) -> bool:
         return not all(each.HasField("get") for each in self._parts.otherwise)
 
-    def _replacing(self, comparisons: Mapping[int, Comparison]) -> "Transaction":
-        """Returns a copy that has other comparisons at these positions."""
-        other = Transaction(self._core, self._run)
-        other._parts.CopyFrom(self._parts)
+    def _variant(
+        self, comparisons: Mapping[int, Comparison], then: Sequence[Get], otherwise: Sequence[Get]
+    ) -> "Transaction":
+        """Returns a copy that has other comparisons at these positions, and begins its branches with these reads."""
+        other = Transaction(self._core, self._run).then(*then).otherwise(*otherwise)
+        other._parts.MergeFrom(self._parts)
         for position, each in comparisons.items():
             other._parts.when[position].CopyFrom(comparison_of(each))
         return other

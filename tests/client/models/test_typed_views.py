@@ -311,6 +311,14 @@ async def test_a_comparison_judges_the_object_in_the_step_that_writes(stored, na
         monkeypatch.setattr(AsyncTransaction, "commit", then_replace)
         assert ((await entering().commit()).succeeded, await keys_of(doors.scan())) == (False, b"1")
 
+        async def after_replace(self, **options):
+            await client.set("v/1", stored)
+            return await commit(self, **options)
+
+        monkeypatch.setattr(AsyncTransaction, "commit", after_replace)
+        with pytest.raises(ModelMismatch, match="the wrong branch"):
+            await entering().otherwise(Set("3", Door())).commit()
+
 
 @virtual_time
 async def test_a_comparison_of_a_record_that_the_model_wrote_takes_one_request_with_its_id():
@@ -321,6 +329,26 @@ async def test_a_comparison_of_a_record_that_the_model_wrote_takes_one_request_w
             widening = doors.transact().when(CompareField("1", "width", "<", 2)).then(Set("1", Door(width=2)))
             assert (await widening.commit(request_id=request_id)).succeeded == succeeded
         assert (await doors.get("1")).value.width == 2
+
+
+@pytest.mark.parametrize("request_id", [None, b"once" * 4])
+@pytest.mark.parametrize(("name", "value"), [("state", "open"), ("width", 1), ("owner", "")])
+@virtual_time
+async def test_both_branches_may_write_if_the_model_wrote_the_compared_record(name, value, request_id):
+    async with client_of(1) as client:
+        doors, shut = view_of(client, Door), Door(state="shut", width=3, owner="bob")
+        await doors.set("1", Door())
+        for key, succeeded, written in (("1", True, b"1"), ("1", False, b"12"), ("missing", False, b"12")):
+            shutting = doors.transact().when(CompareField(key, name, "==", value))
+            shutting.then(Set("1", shut), Get("1")).otherwise(Set("2", shut), Get("2"))
+            own_id = request_id and request_id + key.encode() + written
+            done = await shutting.commit(request_id=own_id)
+            version, record = done.results
+            assert (done.succeeded, record.version, record.value) == (succeeded, version, shut)
+            if own_id:
+                again = await shutting.commit(request_id=own_id)
+                assert (again.succeeded, again.results[0]) == (succeeded, version)
+            assert await keys_of(doors.scan()) == written
 
 
 @virtual_time

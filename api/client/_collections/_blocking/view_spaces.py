@@ -86,7 +86,10 @@ if TYPE_CHECKING:
 JSON_TYPES = (Any, object, dict, list, str, int, float, bool, NoneType, Literal)
 RELATIONS = {"<": "$lt", "<=": "$lte", ">": "$gt", ">=": "$gte", "==": "$eq", "!=": "$ne"}
 AS_STORED = 'To work with what is stored, make this call on with_codec("json")'
-MAY_BE_MISREAD = "may be stored otherwise than the model shows it, as with a default, so the client must compare it"
+MISREAD = (
+    "is stored otherwise than the model shows it, as with a default, so the client must compare it. That rules out "
+    "a request_id and an `otherwise` that writes: use transaction(), or store the record again with update()"
+)
 NO_VERSION = 2**63 - 1
 """No record has it, so a comparison with it fails until the client has seen the record."""
 
@@ -148,6 +151,19 @@ class DoubtfulComparison:
         if not has_one_type and holds != holds_on_nodes(self.sent, record.value):  # a filter takes any type or element
             raise self.field.error(f"has several types, and {format_key(record.key)} is in doubt: use transaction()")
         return holds
+
+
+def misjudged(comparisons: Sequence[DoubtfulComparison], records: Sequence[Any]) -> FieldDescriptor | None:
+    """Returns a field because of which the nodes judge the comparisons, taken together, otherwise than the model."""
+    if any(each is None for each in records):
+        return None
+    verdicts = [
+        (each.field, each.holds_for(it), holds_on_nodes(each.sent, it.value))
+        for each, it in zip(comparisons, records, strict=True)
+    ]
+    if not all(by_model or by_nodes for _, by_model, by_nodes in verdicts):
+        return None
+    return next((field for field, by_model, by_nodes in verdicts if by_model != by_nodes), None)
 
 
 class ViewKeys(CollectionKeys):
@@ -372,10 +388,31 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
             self._check_are_foreign(foreign, options.get("timeout"))
         if not (doubtful := dict(self._doubtful(comparisons))):
             return whole.commit(**options)
-        if whole._writes_otherwise:
-            field = doubtful[min(doubtful)].field
-            raise field.error(f"{MAY_BE_MISREAD}, and `otherwise` could write by mistake: use transaction()")
+        is_always_in_doubt = any(each.wanted.doubts is None for each in doubtful.values())
+        if whole._writes_otherwise or (is_always_in_doubt and options.get("request_id") is not None):
+            return self._commit_once(whole, list(doubtful.values()), options)
         return self._commit_in_doubt(whole, doubtful, options)
+
+    def _commit_once(
+        self, whole: Transaction, doubtful: Sequence[DoubtfulComparison], options: Options
+    ) -> TransactionResult:
+        """Leaves the choice of the branch to the nodes, unless they misjudge the records as they are now.
+
+        A condition on versions can't guard an `otherwise`, which runs just when it fails. So the branch reads the
+        records again, which shows whether a program without the model has replaced one in between.
+        """
+        keys = [each.sent.key for each in doubtful]
+        if field := misjudged(doubtful, self.client.get_many(keys, timeout=options.get("timeout"))):
+            raise field.error(MISREAD)
+        reads = list(map(Get, keys))
+        done = whole._variant({}, reads, reads).commit(**options)
+        try:
+            if field := misjudged(doubtful, done.results[: len(reads)]):
+                raise field.error("was replaced during the commit, so the wrong branch may have been executed")
+        except ModelMismatch as error:
+            error.add_note(f"the transaction has been executed, with succeeded={done.succeeded}")
+            raise
+        return TransactionResult(done.succeeded, done.results[len(reads) :])
 
     def _commit_in_doubt(
         self, whole: Transaction, doubtful: Mapping[int, DoubtfulComparison], options: Options
@@ -388,15 +425,14 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
         # The client's verdicts: the version of a record for which the comparison holds.
         versions = {at: NO_VERSION for at, each in doubtful.items() if each.wanted.doubts is None}
         deadline = now_s() + sender_of(self.client).core.call_timeout_s(options.get("timeout"))
+        reads = [Get(each.sent.key) for each in doubtful.values()]
         while True:
             if versions and options.get("request_id") is not None:
-                problem = f"{MAY_BE_MISREAD}, and a request_id covers only one request: omit it, and use resolve()"
-                raise doubtful[min(versions)].field.error(problem)
-            attempt = whole._replacing({at: Compare(doubtful[at].sent.key, version=it) for at, it in versions.items()})
-            done = attempt.otherwise(*(Get(each.sent.key) for each in doubtful.values())).commit(**options)
-            if done.succeeded:
+                raise doubtful[min(versions)].field.error(MISREAD)
+            verdicts = {at: Compare(doubtful[at].sent.key, version=it) for at, it in versions.items()}
+            if (done := whole._variant(verdicts, (), reads).commit(**options)).succeeded:
                 return done
-            results, records = done.results[: -len(doubtful)], done.results[-len(doubtful) :]
+            records, results = done.results[: len(reads)], done.results[len(reads) :]
             misread = {}
             for (at, each), record in zip(doubtful.items(), records, strict=True):
                 if not isinstance(record, Record) or not each.holds_for(record):
