@@ -15,6 +15,7 @@ from pydantic import AliasChoices, BaseModel, Field
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, Codec, Incomplete, InvalidRequest, PartlyPatched, RingholdWarning
+from ringhold.api.client._collections._async import view_indexes
 from ringhold.api.client._collections._async.view_indexes import AsyncViewIndexes
 
 GUEST = UUID("abcdef12-0000-0000-0000-00000000000a")
@@ -176,6 +177,41 @@ async def test_a_date_that_is_stored_as_a_time_and_a_decimal_among_strings_are_n
         await client.create_index("price", prefix="v/", fields=["price"])
         with pytest.raises(InvalidRequest, match="has only strings"):
             await visits.count_matches("price", VISIT.price)
+
+
+@pytest.mark.parametrize("spell", [str.upper, lambda it: it[:9] + it[9:].upper(), lambda it: it.replace("-", "")])
+@virtual_time
+async def test_a_range_of_uuids_finds_other_spellings_without_a_scan(spell):
+    async with client_of(1) as client:
+        visits = await visits_of(client, ["guest"])
+        around = Between(str(GUEST), str(UUID(int=GUEST.int + 1)))
+        assert await visits.count_matches("it", around) == 1
+        await client.set("v/2", json.dumps(STORED | {"guest": spell(str(GUEST))}))
+        with pytest.raises(InvalidRequest, match="misreads the record 'v/2'"):
+            await visits.count_matches("it", around)
+
+
+@virtual_time
+async def test_a_default_in_a_later_field_is_checked_within_the_index():
+    async with client_of(1) as client:
+        visits = await visits_of(client, ['hotel:default="h"', "state"])
+        await client.set("v/2", json.dumps(without("state") | {"hotel": "other"}))
+        assert await visits.count_matches("it", ("h", "open")) == 1
+        with pytest.raises(InvalidRequest, match="misreads the record 'v/2'"):
+            await visits.count_matches("it", ("other", "open"))
+
+
+@virtual_time
+async def test_a_call_does_not_check_many_records_for_a_default(monkeypatch):
+    monkeypatch.setattr(view_indexes, "PROBED_RECORDS_MAX", 2)
+    async with client_of(1) as client:
+        visits = await visits_of(client, ["state"])
+        await client.set_many({f"v/{n}": json.dumps(STORED) for n in range(2, 5)})
+        for results in (visits.query({"state": "open"}), visits.find("it", "open")):
+            with pytest.raises(InvalidRequest, match="too many records") as refusal:
+                await keys_of(results)
+        await follow_advice(visits, refusal.value)
+        assert await keys_of(visits.find("it", "open")) == b"1234"
 
 
 @virtual_time

@@ -16,12 +16,13 @@ from ringhold.core.language.indexes.index_definitions import IndexDefinition
 
 from ..._async.iterators import AsyncMatches
 from ..._async.key_spaces import Options
+from ..._async.queries import AsyncQuery
 from ..._core.application_warnings import warn_application
 from ..._core.call_rules import values_in
 from ..._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from ..._core.outside_calls import running
 from ...operations import Between, StartsWith
-from ...results import ValueCount
+from ...results import Record, ValueCount
 from ..indexes.definitions import NUMBERS
 from ..indexes.indexed_parts import paths_without_none, tested_paths
 from ..indexes.partial_indexes import PartialFilters
@@ -41,6 +42,9 @@ from ..schema.descriptors import Written
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_queries import stored_query
 from .index_lookups import AsyncLookup, IsMeant
+
+PROBED_RECORDS_MAX = 100_000
+"""A probe that no index serves gives up after so many records, because each call repeats it."""
 
 
 class NeedsScan(Exception):
@@ -62,7 +66,9 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
             for plain in self._tested_in(index, chosen):
                 if plain.field.path not in as_written and self._differs_as_written(plain, chosen.given):
                     with suppress(NeedsScan):
-                        probe = self._spelling_probe(index, plain, chosen.given, as_written)
+                        probe = self._for_index(
+                            plain.spelled_otherwise(chosen.given), index, plain, chosen.given, as_written
+                        )
                         if not probe or await self._first_key(index, probe, timeout) is None:
                             as_written.append(plain.field.path)
                             passed.append(Probe(index, probe, plain.lack(is_spelling=True), plain.text_path))
@@ -86,7 +92,8 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
                     by_stored_name.append(path)
                     probes.append((probe, plain.lack(is_spelling=False)))
                 if path not in as_written and self._differs_as_written(plain, given):
-                    probes.append((self._spelling_probe(index, plain, given, as_written), plain.lack(is_spelling=True)))
+                    probe = self._for_index(plain.spelled_otherwise(given), index, plain, given, as_written)
+                    probes.append((probe, plain.lack(is_spelling=True)))
                     as_written.append(path)
                 if problem := await self.misreading(index, probes, timeout):
                     warn_application(f"the query reads all records, which is slow, because {problem}")
@@ -97,7 +104,11 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
 
     async def repeat_probes(self, chosen: PlannedSelection, timeout: Duration | None, *, writes: bool) -> None:
         for index, probe, lack, _ in chosen.probes:
-            if problem := await self.misreading(index, [(probe, lack)], timeout):
+            try:
+                problem = await self.misreading(index, [(probe, lack)], timeout)
+            except InvalidRequest as error:  # after a change, this must not look like a refusal
+                problem = error.message
+            if problem:
                 raise left_out(problem) if writes else InvalidRequest(Reason.INDEX_NEEDED, problem)
 
     def _tested_in(self, index: DeclaredIndex, chosen: PlannedSelection) -> list[PlainField]:
@@ -110,11 +121,16 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
         usual, as_written = (for_indexes(self._keys.model, given, paths, each) for each in ((), paths))
         return plain.read.conversion is not plain.whole.conversion and usual != as_written
 
-    def _spelling_probe(
-        self, index: DeclaredIndex, plain: PlainField, given: Mapping[str, Any], as_written: Sequence[str]
+    def _for_index(
+        self,
+        probe: Written | None,
+        index: DeclaredIndex,
+        plain: PlainField,
+        given: Mapping[str, Any],
+        as_written: Sequence[str],
     ) -> Written | None:
         """Adds the conditions on the earlier fields and the filter of the index, so that it can serve the probe."""
-        if (probe := plain.spelled_otherwise(given)) is None:
+        if probe is None:
             return None
         model = self._keys.model
         earlier = [each.path for each in indexed_fields(model, index)[: plain.position] if each]
@@ -145,9 +161,10 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
                 if plain.is_text and any(type(it) in NUMBERS for it in values_in([selection[plain.position]])):
                     cause = f"index {index.name!r} lacks {plain.lack(is_spelling=True)}, so it has only strings"
                     raise InvalidRequest(Reason.INDEX_NEEDED, f"{cause}. {remedy(model, definition)}")
-                spelled = self._spelling_probe(index, plain, given, [each.field.path for each in fields[:at]])
-                probes += [(plain.without_name(given), plain.lack(is_spelling=False))]
-                probes += [(spelled, plain.lack(is_spelling=True))]
+                earlier = [each.field.path for each in fields[:at]]
+                for probe, is_spelling in ((plain.without_name(given), False), (plain.spelled_otherwise(given), True)):
+                    lack = plain.lack(is_spelling=is_spelling)
+                    probes.append((self._for_index(probe, index, plain, given, earlier), lack))
         if problem := await self.misreading(index, probes, timeout):
             raise InvalidRequest(Reason.INDEX_NEEDED, problem)
 
@@ -162,26 +179,38 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
             try:
                 key = await self._first_key(index, probe, timeout)
             except NeedsScan:
-                if (key := await self._first_key(index, probe, timeout, allow_scan=True)) is None:
+                if (key := await self._scan_for(index, probe, lack, timeout)) is None:
                     slow = "so each such call first checks all records, which is slow"
                     warn_application(f"index {index.name!r} lacks {lack}, {slow}. {remedy(model, definition)}")
             if key is not None:
                 return misread_text(model, definition, lack, key)
         return None
 
-    async def _first_key(
-        self, index: DeclaredIndex, probe: Written, timeout: Duration | None, *, allow_scan: bool = False
-    ) -> bytes | None:
-        prefix = max(self._keys.indexed_prefix, index.prefix, key=len)
-        options = {**self.routing, "prefix": prefix, "allow_scan": allow_scan, "timeout": timeout}
+    async def _first_key(self, index: DeclaredIndex, probe: Written, timeout: Duration | None) -> bytes | None:
         try:
             with running(None):  # the probe is no part of a transaction
-                found = await stored_query(self._client, filter=text_of(probe), **options).first()
+                found = await self._query(index, probe, timeout=timeout).first()
         except RingholdError as error:
-            if allow_scan or error.reason not in (Reason.INDEX_NEEDED, Reason.INDEX_NOT_READY):
+            if error.reason not in (Reason.INDEX_NEEDED, Reason.INDEX_NOT_READY):
                 raise
             raise NeedsScan from error
         return None if found is None else found.key
+
+    async def _scan_for(
+        self, index: DeclaredIndex, probe: Written, lack: str, timeout: Duration | None
+    ) -> bytes | None:
+        with running(None):
+            found = self._query(index, probe, timeout=timeout, allow_scan=True, limit=1)
+            while (page := await found._next_page()) == []:
+                if found.examined > PROBED_RECORDS_MAX:
+                    problem = f"index {index.name!r} lacks {lack}, and there are too many records to check them all"
+                    advice = remedy(self._keys.model, definition_of(index))
+                    raise InvalidRequest(Reason.INDEX_NEEDED, f"{problem}. {advice}")
+        return page[0].key if page else None
+
+    def _query(self, index: DeclaredIndex, probe: Written, **options: Any) -> AsyncQuery[Record]:
+        prefix = max(self._keys.indexed_prefix, index.prefix, key=len)
+        return stored_query(self._client, filter=text_of(probe), prefix=prefix, **self.routing, **options)
 
 
 class AsyncViewLookup(AsyncLookup):

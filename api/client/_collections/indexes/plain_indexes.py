@@ -6,6 +6,7 @@ Filters that are `given` have the names of Python.
 """
 
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -33,6 +34,8 @@ ANY_VALUE = {"$ne": None}
 
 UUID_LETTERS_MAX = 4
 """A probe for a UUID tries its first digits in each case of up to this many letters."""
+
+CANONICAL_UUID = re.compile("[0-9a-f]{8}")
 
 OFFSETS = timedelta(days=2)
 """The texts of two times are in the order of their values if their days are further apart than this."""
@@ -90,6 +93,11 @@ class PlainField:
             near = list(map(_days_around, texts))
         elif conversion is Conversion.UUID and not any(name in ORDERS for name, _ in operators):
             near = [{"$prefix": each} for each in sorted({it for text in texts for it in _beginnings(text)})]
+        elif conversion is Conversion.UUID and all(map(CANONICAL_UUID.match, texts)):
+            near = [
+                {"$gte": "g"},
+                *(each for text in texts for each in _out_of_order(text)),
+            ]  # "urn:" and "{" come last
         else:
             return difference
         with suppress(InvalidRequest):  # too many conditions for a filter
@@ -173,7 +181,7 @@ def filter_of_lookup(model: type, index: IndexDefinition, selection: Sequence[An
             given[field.path] = ANY_VALUE
             with suppress(ModelMismatch, InvalidRequest, TypeError, ValueError):
                 text_of(for_indexes(model, exact := {field.path: _operators(selected)}, [field.path]))
-                given |= {} if read.is_caseless or read.is_words else exact
+                given |= {} if (read.is_caseless or read.is_words) and selected is not None else exact
     return given
 
 
@@ -209,13 +217,21 @@ def _days_around(text: str) -> Written:
 
 
 def _beginnings(text: str) -> Iterator[str]:
-    """Prefixes of which each spelling of a UUID has one.
+    """Prefixes of which each spelling that the nodes read as this UUID has one.
 
     >>> sorted(_beginnings("0a000000-0000-0000-0000-000000000000"))
-    ['0A000000', '0a000000', 'urn:', '{']
+    ['0A000000', '0a000000']
     """
     digits = text.lower().removeprefix("urn:uuid:").removeprefix("{")[:8]
     while sum(map(str.isalpha, digits)) > UUID_LETTERS_MAX:
         digits = digits[:-1]
     yield from map("".join, product(*({each, each.upper()} for each in digits)))
-    yield from ("urn:", "{")
+
+
+def _out_of_order(bound: str) -> Iterator[Written]:
+    """Ranges with the spellings that may lie on another side of a bound than their UUID.
+
+    Such a spelling has a capital where it first differs from the bound, or has all of the bound's first group.
+    """
+    yield from ({"$gte": f"{bound[:at]}A", "$lt": f"{bound[:at]}G"} for at in range(8))
+    yield {"$prefix": bound[:8]}
