@@ -19,7 +19,12 @@ PROCESS_SEPARATOR = "~"
 PRINTABLE = r"^[ -~]*\Z"
 """ASCII without control characters: each character takes one byte, and none can forge a line of a log."""
 
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\xa0\xad\u061c\u2000-\u200f\u2028-\u202f\u205f-\u206f\ud800-\udfff\ufeff]")
+_UNPRINTABLE = re.compile(
+    r"[\x00-\x1f\x7f-\xa0\xad\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2\u1680\u180e\u2000-\u200f\u2028-\u202f"
+    r"\u205f-\u206f\u3000\ud800-\uf8ff\ufeff\ufff9-\ufffb\U000110bd\U000110cd\U00013430-\U0001343f\U0001bca0-\U0001bca3"
+    r"\U0001d173-\U0001d17a\U000e0000-\U000e007f\U000f0000-\U0010ffff]"
+)
+"""What `isprintable` refuses among the characters of Unicode 16. Adding one would make stored text unreadable."""
 
 HOST_AND_PORT = (
     r"^[A-Za-z0-9.\-_\[\]:%]+:0*"
@@ -77,4 +82,4 @@ def is_plain_text(text: str) -> bool:
     >>> is_plain_text("prices in \u20c1"), is_plain_text("two\nlines")
     (True, False)
     """
-    return _CONTROL.search(text) is None
+    return _UNPRINTABLE.search(text) is None

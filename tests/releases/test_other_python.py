@@ -8,6 +8,7 @@ import os
 import pickle
 import subprocess
 import sys
+import unicodedata
 from contextlib import suppress
 from pathlib import Path
 
@@ -140,10 +141,10 @@ def test_another_interpreter_replays_the_logs_alike(tmp_path: Path) -> None:
         assert replayed == wanted
 
 
-def test_all_that_this_python_prints_is_plain_text() -> None:
-    """Earlier releases have stored such texts."""
-    assert is_plain_text("".join(filter(str.isprintable, map(chr, range(sys.maxunicode + 1)))))
-    assert not any(map(is_plain_text, "\0\n\x1b\x7f\x85\x9b\u2028\u202e\u2066\ud800"))
+def test_a_known_character_is_plain_text_if_python_prints_it() -> None:
+    """Earlier releases have stored those, and have refused the others."""
+    known = (each for each in map(chr, range(sys.maxunicode + 1)) if unicodedata.category(each) != "Cn")
+    assert [each for each in known if is_plain_text(each) != each.isprintable()] == []
 
 
 @virtual_time
