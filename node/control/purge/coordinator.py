@@ -76,7 +76,7 @@ class PurgeCoordinator:
         asked = nodes_to_ask(position, members)
         replies = await self._ask(asked, request_of(position), deadline)
         absent = [node for node in asked if node not in replies]
-        check_obstacles(replies, absent=absent if position.absent_s >= ABSENT_S_MAX else ())
+        check_obstacles(replies, absent=absent if position.absent_s >= ABSENT_S_MAX else (), stage=position.stage)
 
         progress = PurgeProgress(stage=position.stage + 1, stages=len(STAGES), activity=ACTIVITIES[position.task])
         if position.task in LEADER_TASKS:
@@ -154,7 +154,7 @@ def note_partitions(position: Position, replies: Mapping[NodeRecord, PurgeReply]
     return sum(map(bool, position.marks)) / len(position.marks)
 
 
-def check_obstacles(replies: Mapping[NodeRecord, PurgeReply], *, absent: Sequence[NodeRecord]) -> None:
+def check_obstacles(replies: Mapping[NodeRecord, PurgeReply], *, absent: Sequence[NodeRecord], stage: int = 0) -> None:
     """Raises Conflict, with each node that prevents the purge and what to do about it."""
     obstacles = {
         node.name: f"{node.name} does not answer: start it, or remove it from the cluster and destroy its disk"
@@ -163,4 +163,6 @@ def check_obstacles(replies: Mapping[NodeRecord, PurgeReply], *, absent: Sequenc
     obstacles |= {node.name: f"{node.name} {reply.obstacle}" for node, reply in replies.items() if reply.obstacle}
     if obstacles:
         message = f"deleted values would stay on disk. {'. '.join(obstacles.values())}. Then purge again"
+        if PurgeRequest.TASK_FORGET in STAGES[: stage + 1]:
+            message += ". This purge has already begun to drop the change history"
         raise Conflict(Reason.PURGE_BLOCKED, message, {"nodes": ",".join(sorted(obstacles))})

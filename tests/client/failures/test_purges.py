@@ -185,7 +185,7 @@ async def test_a_purge_needs_no_room_for_the_history(monkeypatch: pytest.MonkeyP
         monkeypatch.setattr(engine, "purge_bytes", lambda deleted_bytes: 0 if deleted_bytes > 200_000 else free_bytes)
         await pass_time(1)
         await client.admin.plan_purge()
-        with pytest.raises(Conflict, match=r"n1 needs \d+ MiB more"):
+        with pytest.raises(Conflict, match=r"n1 needs \d+ MiB more.* has already begun to drop"):
             await client.admin.purge()
 
 
@@ -237,7 +237,7 @@ async def test_a_purge_checks_the_free_space_first(monkeypatch: pytest.MonkeyPat
         assert isinstance(machine.device, FakeDevice)
         engine, free_bytes = machine.node._parts.engine, machine.device.free_bytes
         monkeypatch.setattr(engine, "purge_bytes", lambda deleted_bytes: free_bytes)
-        with pytest.raises(Conflict, match=rf"{machine.name} needs \d+ MiB more"):
+        with pytest.raises(Conflict, match=rf"{machine.name} needs \d+ MiB more.*Then purge again$"):
             await client.admin.purge()
         monkeypatch.setattr(engine, "purge_bytes", lambda deleted_bytes: free_bytes // 2)
         await client.admin.purge()

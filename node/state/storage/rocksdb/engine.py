@@ -257,9 +257,9 @@ class RocksdbEngine:
         return await self._in_background(self._reclaimer.step)
 
     def purge_bytes(self, deleted_bytes: int = 0) -> int:
-        """Deleted rows stay in the tables until a compaction, which may have to copy them."""
+        """A compaction does not copy deleted logs and histories. This estimates them, and each step checks again."""
         with self._guard:
-            return self._room.needed_bytes()
+            return self._room.needed_bytes(self._garbage.short_lived_in_tables(deleted_bytes))
 
     async def purge(self) -> AsyncGenerator[PurgeStep]:
         """See purging.py."""
@@ -289,7 +289,7 @@ class RocksdbEngine:
             self._is_purging = False
 
     def _new_purging_pass(self) -> PurgingPass:
-        return PurgingPass(database=self._database, config=self._config, reclaimer=self._reclaimer, room=self._room)
+        return PurgingPass(database=self._database, config=self._config, reclaimer=self._reclaimer)
 
     async def _fill_manifest(self) -> None:
         filler = await self._in_background(lambda: write_filler(self._directory))

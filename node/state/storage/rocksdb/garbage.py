@@ -122,6 +122,10 @@ class GarbageEstimate:
         else:
             self.bytes += size
 
+    def short_lived_in_tables(self, added_bytes: int) -> int:
+        """That garbage after more is added. On a busy node its estimate only grows, so the tables there limit it."""
+        return min(self.short_lived_bytes + added_bytes, sum(self._table_bytes(*each) for each in SHORT_LIVED))
+
     def subtract(self, removed_bytes: int, short_lived_bytes: int) -> None:
         """Note what a pass has removed. A purge may begin during the last step of a pass, and count the same bytes."""
         self.short_lived_bytes = max(0, self.short_lived_bytes - short_lived_bytes)

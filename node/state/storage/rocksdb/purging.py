@@ -21,7 +21,6 @@ from ringhold.core.host.durability import sync_directory, sync_file
 from ..engine import PurgeFailed
 from .options import MIB, RocksdbConfig, table_options
 from .reclaiming import LAST_LEVEL, Reclaimer
-from .room import CompactionRoom
 from .tables import CHECKPOINTS, TRANSFERS
 
 FILLER_KEY = b"\xff" * (MIB // 2)
@@ -34,13 +33,12 @@ class PurgingPass:
     No view may be older than the pass.
     """
 
-    def __init__(self, *, database: Rdict, config: RocksdbConfig, reclaimer: Reclaimer, room: CompactionRoom) -> None:
+    def __init__(self, *, database: Rdict, config: RocksdbConfig, reclaimer: Reclaimer) -> None:
         self.share_done = 0.0
         self.is_done = False
         self._database = database
         self._tables_per_step = config.compaction_bytes // config.table_bytes
         self._reclaimer = reclaimer
-        self._room = room
         self._old_tables = {table["name"] for table in database.live_files()}
         self._done_until = b""
         """The last key of the previous step, which may be that of a dead row."""
@@ -51,9 +49,10 @@ class PurgingPass:
         """Compact the next tables. Returns False if RocksDB is too busy for that. Raises PurgeFailed."""
         if self._reclaimer.is_busy():
             return False
-        if not self._room.is_enough():
+        tables = self._database.live_files()
+        if not self._reclaimer.has_room(tables):
             raise PurgeFailed("the disk has too little space for a compaction")
-        bottom = [table for table in self._database.live_files() if table["level"] == LAST_LEVEL]
+        bottom = [table for table in tables if table["level"] == LAST_LEVEL]
         ends = sorted(table["end_key"] for table in bottom if table["end_key"] > self._done_until)
         last = ends[self._tables_per_step - 1] if len(ends) > self._tables_per_step else None
         if not self._reclaimer.compact(self._start, last, forced_compaction()):

@@ -99,7 +99,7 @@ class Reclaimer:
     def step(self) -> bool:
         """Compact the next tables of the pass. Blocks for seconds. Returns whether the next step can follow at once."""
         tables = self._database.live_files()
-        if self.is_busy() or not self._has_room(tables):
+        if self.is_busy() or not self.has_room(tables):
             self._waiting_since = self._clock.now()
             return False
         if self._pass is None:
@@ -142,7 +142,7 @@ class Reclaimer:
         unsorted_files = number_of(self._database, "num-files-at-level0")
         return not self._room.is_suspended and unsorted_files >= self._config.unsorted_files_max // 2 - 2
 
-    def _has_room(self, tables: list[dict[str, Any]]) -> bool:
+    def has_room(self, tables: list[dict[str, Any]]) -> bool:
         """Whether the device can hold what a compaction writes, before it deletes what it has read."""
         if self._room.is_enough():
             return True

@@ -115,13 +115,13 @@ class CompactionRoom:
                         on_disk += file.stat().st_size
         return max(0, on_disk - number_of(self._database, "total-sst-files-size"))
 
-    def needed_bytes(self) -> int:
-        """The space for any one compaction, even if it drops nothing, and for a flush beside it."""
+    def needed_bytes(self, dropped_bytes: int = 0) -> int:
+        """The space for any one compaction, if all of them together drop only this much, and for a flush beside it."""
         database, config = self._database, self._config
         unsorted = number_of(database, "num-files-at-level0") * config.write_buffer_bytes
         merged = first_merge_bytes(level_sizes(database), number_of(database, "base-level"), config.base_level_bytes)
         largest = max(unsorted + config.compaction_bytes, merged) + config.table_bytes
-        tables = min(largest, number_of(database, "live-sst-files-size"))
+        tables = min(largest, max(0, number_of(database, "live-sst-files-size") - dropped_bytes))
         return tables + 2 * number_of(database, "cur-size-all-mem-tables")
 
     def is_flush_due(self, memtable_bytes: int) -> bool:

@@ -1,6 +1,7 @@
 """`Engine.purge` leaves no trace of a dead row in any file, and changes no row."""
 
 import asyncio
+import random
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
@@ -11,6 +12,7 @@ import pytest
 from support.file_search import find_secrets, secret
 
 from ringhold.node.state.storage.engine import Engine, PurgeFailed, WriteBatch
+from ringhold.node.state.storage.keyspace import history_key
 from ringhold.node.state.storage.opening import ENGINES
 from ringhold.node.state.storage.sqlite.engine import SqliteEngine
 
@@ -21,7 +23,7 @@ DEAD = [f"{kind} {number}" for kind in ("key", "value", "large", "range") for nu
 DEAD += ["first key", "last key", "recent"]
 
 
-def opened(kind: str, path: Path) -> Engine:
+def opened(kind: str, path: Path, table_bytes: int = 16 * 1024) -> Engine:
     if kind == "sqlite":
         engine = SqliteEngine(path)
         engine.allow_format(3)
@@ -30,7 +32,7 @@ def opened(kind: str, path: Path) -> Engine:
     from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
     from ringhold.node.state.storage.rocksdb.options import RocksdbConfig
 
-    return RocksdbEngine(path, RocksdbConfig(table_bytes=16 * 1024))  # so that a purge takes several steps
+    return RocksdbEngine(path, RocksdbConfig(table_bytes=table_bytes))  # small ones make a purge take several steps
 
 
 def text(name: str) -> bytes:
@@ -131,11 +133,28 @@ async def test_the_copy_of_a_stopped_purge_is_room_for_the_next(tmp_path: Path) 
     with closing(opened("sqlite", tmp_path)) as engine:
         engine.write(WriteBatch({b"%05d" % number: bytes(1_000) for number in range(ROWS)}))
         needed = engine.purge_bytes()
-        assert engine.purge_bytes(ROWS * 1_000) < needed // 3
         async with aclosing(engine.purge()) as steps:
             while (await anext(steps)).share_done < 0.5:
                 pass
         assert engine.purge_bytes() < needed * 2 // 3
+
+
+@pytest.mark.parametrize("kind", ENGINES)
+async def test_a_deleted_history_needs_no_room(kind: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """The engine knows that before the deletion, and then purges on a disk that could not hold a copy."""
+    size, rng = 12 * 2**20, random.Random(1)
+    history = {history_key(1, revision): rng.randbytes(size // 64) for revision in range(64)}
+    with closing(opened(kind, tmp_path, size)) as first:
+        first.write(WriteBatch(history | {b"live": b"row"}))
+        await purge(first)  # which moves RocksDB's rows into tables
+    with closing(opened(kind, tmp_path, size)) as engine:
+        assert engine.purge_bytes(size) < size // 2 < engine.purge_bytes()
+        engine.write(WriteBatch(dict.fromkeys(history)))
+        assert engine.purge_bytes() < size // 2
+        usage = shutil.disk_usage(tmp_path)._replace(total=4 * size, free=size * 3 // 4)
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+        await purge(engine)
+        assert all_rows(engine) == {b"live": b"row"}
 
 
 @pytest.mark.exhaustive

@@ -180,7 +180,7 @@ def test_the_room_for_a_step_follows_the_compressed_size(tmp_path, monkeypatch, 
         monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
         for free_bytes, fits in ((table_bytes, False), (table_bytes * 5 // 2, True)):
             usage = usage._replace(free=SPARE_BYTES + free_bytes)
-            assert engine._reclaimer._has_room(engine._database.live_files()) == fits
+            assert engine._reclaimer.has_room(engine._database.live_files()) == fits
 
 
 async def test_rocksdb_starts_no_compaction_without_room(tmp_path, monkeypatch):
