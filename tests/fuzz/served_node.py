@@ -191,6 +191,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
             router=changes,
             members=lambda: confirming,
             clock=clock,
+            tls_client_auth=False,
         ),
         scrubs=cast("Any", SimpleNamespace(scrub=None)),
         secrets=ClusterSecrets([b"secret"]),
