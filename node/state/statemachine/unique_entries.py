@@ -47,7 +47,7 @@ SINGLE_LOOKUPS_MAX = 8
 
 NULL_COUNTS = (
     "After the index's first field, null or a missing field counts as a value. "
-    'To leave such records out, give the index a filter such as {"FIELD": {"$ne": null}}'
+    "If records without that field should not conflict, make it the first"
 )
 
 TOO_MANY_CLAIMS = encode_refusal(

@@ -35,7 +35,7 @@ async def test_a_duplicate_of_null_says_so_and_its_advice_works():
         with pytest.raises(Conflict, match="null or a missing field counts"):
             await client.create_index("u", fields=["team", "-mail"], unique=True)
         await client.drop_index("u")
-        await client.create_index("v", fields=["team", "mail"], unique=True, filter={"mail": {"$ne": None}})
+        await client.create_index("v", fields=["mail", "team"], unique=True)
         await client.delete("2")
         await client.create_index("u", fields=["team", "-mail"], unique=True)
         await client.set("3", '{"team": "a", "mail": "m"}')

@@ -327,6 +327,8 @@ async def test_a_model_is_searched_with_its_defaults_and_former_names(kind):
             await tickets.query({"tenant": {"$words": "a"}}).count()
         with pytest.raises(ModelMismatch, match="has no words"):
             await tickets.query({"n": {"$words": "1"}}).count()
+        with pytest.raises(ModelMismatch, match="name one of its fields"):
+            await tickets.query({"notes": {"$words": "toner"}}, allow_scan=True).count()
 
 
 @dataclass

@@ -60,7 +60,7 @@ from ringhold.core.language.values.paths import MISSING, Path, position_of
 from ...operations import Filter
 from ..schema.clock_gaps import has_nanoseconds
 from ..schema.descriptors import FieldDescriptor, Written, descriptor_at, is_naive
-from ..schema.models import SCALARS, is_model, is_root_model, is_unset, model_fields
+from ..schema.models import SCALARS, is_mapping, is_model, is_root_model, is_unset, model_fields
 from ..schema.objects import SEQUENCES, has_computed, is_same, key_text, members
 from ..schema.paths import as_declared
 from ..schema.plain_models import json_form
@@ -290,6 +290,8 @@ def _words_test(
     """Gives all strings of a field to the test of the nodes at once, because each may have some of the words."""
     if not (field.is_untyped or is_text(field)):
         raise field.error("is not a string, so it has no words")
+    if not (field.is_untyped or field.has_serializer) and all(is_model(it) or is_mapping(it) for it in field.kinds):
+        raise field.error("is an object, so it has no words: name one of its fields")
     test = compiled(Words(("strings",), words))
 
     def holds(value: Any) -> bool:
