@@ -311,6 +311,7 @@ USES = {
     "AsyncWatch.with_checkpoints": Use(see_checkpoints, spans_fault=True),
     "AsyncClient.query, of two pages": Use(turn_page, RECORDS, spans_fault=True),
     "AsyncResults.exists": Use(lambda s: s.client.scan(prefix=s.prefix).exists(), True),
+    "AsyncResults.to_list": Use(lambda s: s.query.to_list(), lambda found: len(found) == RECORDS),
     "AsyncQuery.first": Use(lambda s: s.query.first()),
     "AsyncQuery.exists": Use(lambda s: s.query.exists(), True),
     "AsyncQuery.count": Use(lambda s: s.query.count(), RECORDS),
@@ -329,6 +330,9 @@ USES = {
     "AsyncTransactionScope.patch": Use(in_transaction(lambda t, s: t.patch(s.key, {"n": 2})), None),
     "AsyncTransactionScope.increment": Use(in_transaction(lambda t, s: t.increment(s.free_key)), 1),
     "AsyncTransactionScope.query": Use(in_transaction(lambda t, s: length(t.query(s.filter, prefix=ROOT))), RECORDS),
+    "AsyncTransactionQuery.to_list": Use(
+        in_transaction(lambda t, s: t.query(s.filter, prefix=ROOT).to_list()), lambda found: len(found) == RECORDS
+    ),
     "AsyncTransactionQuery.first": Use(in_transaction(lambda t, s: t.query(s.filter, prefix=ROOT).first())),
     "AsyncTransactionQuery.exists": Use(in_transaction(lambda t, s: t.query(s.filter, prefix=ROOT).exists()), True),
     "AsyncTransactionQuery.count": Use(in_transaction(lambda t, s: t.query(s.filter, prefix=ROOT).count()), RECORDS),
