@@ -35,10 +35,11 @@ async def test_a_duplicate_of_null_says_so_and_its_advice_works():
         with pytest.raises(Conflict, match="null or a missing field counts"):
             await client.create_index("u", fields=["team", "-mail"], unique=True)
         await client.drop_index("u")
+        await client.set("3", '{"team": "a", "mail": "m"}')
         await client.create_index("v", fields=["mail", "team"], unique=True)
+        await client.drop_index("v")
         await client.delete("2")
         await client.create_index("u", fields=["team", "-mail"], unique=True)
-        await client.set("3", '{"team": "a", "mail": "m"}')
         for value, has_null in (('{"team": "a"}', True), ('{"team": "a", "mail": "m"}', False)):
             errors = await client.batch([Set("4", value), Set("5", value)], raise_on_error=False)
             for call in (client.set("4", value), client.transact().then(Set("4", value), Set("6", "")).commit()):
