@@ -275,8 +275,13 @@ def wide_stage(_: Machine) -> str:
 
 
 def queries_stage(_: Machine) -> str:
-    larger, _smaller, ratios = queries.tables(queries.Options(), RESULTS)
+    larger, _smaller, ratios = queries.tables(queries.Options(parts=("families", "ratios")), RESULTS)
     return f"{larger}\n\n{ratios}"
+
+
+def words_stage(_: Machine) -> str:
+    (table,) = queries.tables(queries.Options(parts=("words",), records=100_000), RESULTS)
+    return table
 
 
 def overload_stage(_: Machine) -> str:
@@ -300,6 +305,7 @@ STAGES = {
     "transactions": Stage(transactions_stage, WITH_PEERS),
     "wide": Stage(wide_stage, WITH_PEERS),
     "queries": Stage(queries_stage, (*PROGRAMS[MONGODB], *PROGRAMS[POSTGRESQL])),
+    "words": Stage(words_stage, (*PROGRAMS[MONGODB], *PROGRAMS[POSTGRESQL])),
     "scaling": Stage(scaling_stage, ("rocksdict", "ghz")),
     "partitions": Stage(partitions_stage),
     "failover": Stage(failover_stage),
