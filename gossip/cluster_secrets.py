@@ -5,7 +5,6 @@ are in authentication.py, those of other connections in node/cluster/peers/authe
 """
 
 import hmac
-from codecs import BOM_UTF8
 from collections.abc import Sequence
 
 
@@ -18,8 +17,6 @@ class ClusterSecrets:
 
     So a secret can be replaced while the cluster runs: the nodes learn the new one before any node uses it. HashiCorp's
     memberlist and MongoDB's key files work in the same way.
-
-    A secret is also accepted with a byte order mark before it, which nodes up to 0.11.0 send if their file has one.
     """
 
     def __init__(self, secrets: Sequence[bytes]) -> None:
@@ -29,16 +26,10 @@ class ClusterSecrets:
         """Use these secrets from now on. There must be at least one."""
         assert secrets, "a cluster has at least one secret"
         self._secrets = tuple(secrets)
-        bare = [secret.removeprefix(BOM_UTF8) for secret in secrets]
-        self._accepted = tuple(dict.fromkeys([*secrets, *bare, *(BOM_UTF8 + secret for secret in bare)]))
 
     @property
     def all(self) -> tuple[bytes, ...]:
         return self._secrets
-
-    @property
-    def accepted(self) -> tuple[bytes, ...]:
-        return self._accepted
 
     @property
     def first(self) -> bytes:
@@ -46,7 +37,7 @@ class ClusterSecrets:
 
     def find(self, proof: bytes, *parts: bytes) -> bytes | None:
         """The secret by which the other side has proved these parts; None if it is none of this cluster."""
-        return next((secret for secret in self._accepted if is_proof(proof, secret, *parts)), None)
+        return next((secret for secret in self._secrets if is_proof(proof, secret, *parts)), None)
 
 
 def prove(secret: bytes, *parts: bytes) -> bytes:

@@ -54,13 +54,10 @@ class TopologyChange:
     version: Literal[1] = 1
     """The version of this format, which is stored in the log. A node stops at a version that it does not know."""
     feature_level: int | UnsetType = UNSET
-    """Encoded only if it changes."""
+    """This field and the later ones are encoded only if they change."""
     quotas: tuple[Quota, ...] | UnsetType = UNSET
-    """Encoded only if they change, for the same reason."""
     healing: HealingRules | UnsetType = UNSET
-    """Encoded only if it changes, for the same reason."""
     history: HistoryRules | UnsetType = UNSET
-    """Encoded only if it changes, because the releases of level 8 reject a command with this field."""
 
     @staticmethod
     def between(before: Topology, after: Topology) -> "TopologyChange":

@@ -3,19 +3,6 @@
 See "Feature levels" in docs/internals/cluster.md.
 """
 
-# Level 9
-
-CLOCK_PERIODS_LEVEL = 9
-"""Every leader can group an aggregate by the hour or the minute."""
-HISTORY_SETTINGS_LEVEL = 9
-"""The topology has the time and the size of the change history, leaders log them, and changes have their time."""
-BULK_CLAIMS_LEVEL = 9
-"""A unique index is built in two passes: its entries first, and then their claims in bulk."""
-PURGE_LEVEL = 9
-"""Every node answers the requests of a purge, and replicas apply its command."""
-ASSUMED_INDEXES_LEVEL = 9
-"""Every node refuses a query whose filter assumes an index that has been dropped."""
-
 # Level 10
 
 BORROWED_READINGS_LEVEL = 10

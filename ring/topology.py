@@ -14,14 +14,13 @@ from typing import TypeAlias
 import msgspec
 
 from .access import AccessRules
-from .feature_levels import HISTORY_SETTINGS_LEVEL
 from .hashing import check_partition_count
 from .node import NodeDescriptor, is_plain_text
 
 SYSTEM_GROUP = 0
 FEATURE_LEVEL = 10
 """The highest feature level that this release supports. feature_levels.py says what it enables."""
-FEATURE_LEVEL_MIN = 8
+FEATURE_LEVEL_MIN = 9
 """The lowest level of the nodes that this release runs beside. A node uses its features whatever the topology says."""
 
 SYSTEM_VOTER_COUNTS = (1, 3, 5)
@@ -189,8 +188,6 @@ class Topology:
             raise InvalidTopology("the nodes are not in ascending order of their ids, or not unique")
         _check_distinct("a node's name", [node.name for node in self.nodes if node.state is not NodeState.REMOVED])
         _check_quotas(self)
-        if self.feature_level < HISTORY_SETTINGS_LEVEL and self.history != DEFAULT_HISTORY:
-            raise InvalidTopology(f"the settings of the history need feature level {HISTORY_SETTINGS_LEVEL}")
         _check_targets(self)
         _check_healing(self)
         _check_size(self)
@@ -266,7 +263,7 @@ class Topology:
             del document["quotas"]
         if self.healing == NO_HEALING:
             del document["healing"]
-        if self.history == DEFAULT_HISTORY:  # releases below HISTORY_SETTINGS_LEVEL reject the field
+        if self.history == DEFAULT_HISTORY:
             del document["history"]
         return msgspec.json.encode(document, order="sorted")
 

@@ -176,7 +176,6 @@ class Increment(Conditional):
         request.delta = self.by
         if self.ttl is not None:
             request.ttl_ms = checked_ttl_ms(self.ttl)
-            request.condition.wrapped.SetInParent()  # a node that would ignore the TTL rejects this
 
 
 @dataclass(frozen=True, slots=True)
@@ -487,13 +486,12 @@ def fill_condition(
     if check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None) > 1:
         message = "a mutation takes only one of if_absent, if_present and if_version"
         raise InvalidRequest(Reason.CONDITION_INVALID, message)
-    target = request.condition.wrapped if request.condition.HasField("wrapped") else request.condition
     if if_absent:
-        target.absent = True
+        request.condition.absent = True
     elif if_present:
-        target.present = True
+        request.condition.present = True
     elif version is not None and 0 < check_int("if_version", version) <= VERSION_MAX:
-        target.version = version
+        request.condition.version = version
     else:
         raise InvalidRequest(Reason.CONDITION_INVALID, f"if_version is {version}, which no record has (see if_absent)")
 
@@ -507,7 +505,6 @@ def fill_set(
         request.ttl_ms = checked_ttl_ms(ttl)
     if keep_ttl is not False:
         request.keep_ttl = check_bool("keep_ttl", keep_ttl)
-        request.condition.wrapped.SetInParent()  # a node that would ignore the option rejects this
     if indexes is None:
         return
     if type(indexes) is not dict and not isinstance(indexes, Mapping):  # the second test is slow

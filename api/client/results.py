@@ -465,7 +465,7 @@ class ChangeHistory:
     * `partitions`: how many partitions record their changes.
     * `bytes`, `largest_bytes`: the size of their histories together, and of the largest one.
     * `reach_s`: each of these partitions has all its changes of this many seconds, and `shortest_partition` has no
-      more. Both are None if no partition records changes, or the cluster's feature level has no history settings.
+      more. Both are None if no partition records changes.
     """
 
     kept_s: int = 0

@@ -1,7 +1,7 @@
 """Moves the *match* of a request with a filter, which is its keys or values, into the field `filtered` and back.
 
-Nodes up to 0.11.0 require that form, so clients send it. A gateway accepts both, and moves the match back before it
-does anything else.
+The Python client sends that form, because the checksums in its page tokens cover it. A gateway accepts both, and moves
+the match back before it does anything else.
 """
 
 from copy import copy

@@ -5,10 +5,10 @@ Protobuf ignores unknown fields, so the nodes of such a cluster could drop a con
 
 from ...api.errors import Reason, RingholdError, error_for
 
-CLUSTER_LEVEL_MIN = 8
+CLUSTER_LEVEL_MIN = 9
 """`FEATURE_LEVEL_MIN` of ring/topology.py, which a client starts faster without. A test compares the two."""
 
-OLDEST_RELEASE = "0.9.0"
+OLDEST_RELEASE = "0.12.0"
 """The first release that supports that level."""
 
 

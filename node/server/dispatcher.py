@@ -46,7 +46,7 @@ from ..base.runtime.events import EventLog
 from ..base.runtime.supervisor import Supervisor
 from . import earlier_clients
 from .access.access_control import AccessControl, Handler
-from .access.caller import RELEASES_UP_TO_0_11, Caller
+from .access.caller import Caller
 from .access.reserved_names import ReservedNames
 from .admission.admission import Admission
 from .admission.fair_share import FairShare, overloaded
@@ -233,7 +233,7 @@ class Dispatcher:
                 self._observer.end(ended)
         return sent
 
-    def _begin(  # noqa: C901, PLR0912 - one condition for each rare case
+    def _begin(  # noqa: C901 - one condition for each rare case
         self,
         method: Method,
         sent: bytes | Message,
@@ -258,8 +258,6 @@ class Dispatcher:
         handler: Handler = self.handlers[method]
         request_id = b""
         # REST sends messages instead of bytes, and has no such clients.
-        if method.for_0_11 is not None and isinstance(sent, bytes) and caller.is_python_of(RELEASES_UP_TO_0_11):
-            handler = partial(method.for_0_11, handler)
         if type(request) in earlier_clients.WITH_FILTER and isinstance(sent, bytes):
             earlier_clients.set_as_written(request, caller)
         if method.takes_request_id and caller.is_grpc:  # the ID of a write may be in a header

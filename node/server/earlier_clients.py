@@ -1,16 +1,13 @@
 """Serves the Python clients of earlier releases, which applications still run while the nodes are upgraded.
 
-Each wrapper gets the normal handler and its arguments. See docs/reference/grpc.md, "Releases of clients".
+See docs/reference/grpc.md, "Releases of clients".
 """
 
 from typing import Any
 
 from ...api.errors import CLIENT_RELEASE_KEY, Reason, error_for
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ...core.language.documents.patch_names import may_have_misread_names, misread_names
 from ...core.wire.filtered import selection_in
-from ..base.runtime.slices import with_pauses
-from .access.access_control import Handler
 from .access.caller import RELEASES_UP_TO_0_12, Caller
 
 WITH_FILTER = frozenset(
@@ -26,26 +23,6 @@ def set_as_written(request: Any, caller: Caller) -> None:
     may_borrow = selection.filter or isinstance(request, queries_pb2.AggregateRequest)
     if may_borrow and not selection.HasField("as_written") and caller.is_python_of(RELEASES_UP_TO_0_12):
         selection.as_written = True
-
-
-async def patch(handler: Handler, request: Any, *arguments: object) -> Any:
-    """Take the names in a patch, a batch or a transaction literally, as up to 0.11.0. The client can't say so."""
-    if isinstance(request, kv_pb2.PatchRequest):
-        request.literal_names = True
-    else:
-        is_batch = isinstance(request, kv_pb2.BatchRequest)
-        for operation in request.operations if is_batch else (*request.then, *request.otherwise):
-            if operation.HasField("patch"):
-                operation.patch.literal_names = True
-    return await handler(request, *arguments)
-
-
-async def patch_by_query(handler: Handler, request: Any, *arguments: object) -> Any:
-    """Like `patch`, but the top-level names that 0.11.0 has refused to store by a query stay refused."""
-    if may_have_misread_names(merge := request.edits.merge) and not request.edits.literal_names:
-        names = await with_pauses(misread_names(merge))
-        request.edits.literal_names = not any(each.is_top_level and not each.is_removed for each in names)
-    return await handler(request, *arguments)
 
 
 def refuse_backup(_request: object) -> None:

@@ -112,9 +112,7 @@ class Method(AccessPolicy):
     is_for_operators: bool = False
     """Whether a request may use a part of the `FairShare` reserve even if its caller has used up the limit."""
     unwrap: Callable[[Any], Message] | None = None
-    """Undoes a form that clients send for nodes up to 0.11.0. Runs before all checks."""
-    for_0_11: Callable[..., Any] | None = None
-    """Serves a Python client up to 0.11.0. It gets the handler, and then its arguments."""
+    """Undoes the form in which the Python client sends a request with a filter. Runs before all checks."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
     check_stock_request: Callable[[Any], None] | None = None
@@ -164,7 +162,7 @@ OPERATIONS: Final = (
     # Patch needs the read permission because its refusals reveal the value. `check_patch` counts its list first.
     identified_mutation(f"{KV}/Patch", kv_pb2.PatchRequest, lambda node: node.gateway.mutate,
                         check=needs_for_key(Right.READ, Right.WRITE), batch_field="patch",
-                        long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch),
+                        long_list_reason=Reason.PATCH_INVALID),
 )
 """The methods on one record, which can also be a part of a batch or a transaction."""
 
@@ -174,11 +172,10 @@ METHODS: Final = {method.name: method for method in (
     *OPERATIONS,
     Method(f"{KV}/Batch", kv_pb2.BatchRequest, lambda node: node.gateway.batch,
            check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, takes_request_id=True, lane="batches",
-           check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE, for_0_11=earlier_clients.patch),
+           check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
     identified_mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
                         check=permission_checks.needs_for_transaction(OPERATION_CHECKS),
-                        check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID,
-                        for_0_11=earlier_clients.patch),
+                        check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID),
     Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: node.gateway.resolve,
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
@@ -220,12 +217,12 @@ METHODS: Final = {method.name: method for method in (
     mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
              lambda node: paged(node, with_encrypted_tokens(node.gateway.patch_matches, node.secrets)),
              check=permission_checks.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
-             long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch_by_query),
+             long_list_reason=Reason.PATCH_INVALID),
     # PatchFirst waits for commits and for competing calls, so in the narrow lane of queries it would hold those up.
     identified_mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
                         check=permission_checks.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
                         check_lists=lambda request, _: check_order_length(request.order_by),
-                        long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch_by_query),
+                        long_list_reason=Reason.PATCH_INVALID),
 
     # Turns have no rate limit: their number depends on contention, and a refused EndTurn would block the waiters.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,

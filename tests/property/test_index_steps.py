@@ -9,7 +9,7 @@ from support import reference_steps, step_replay
 from support.index_cases import random_definition, random_record
 from support.indexed_group import IndexedGroup
 from support.record_group import START_MS
-from support.releases import RELEASE_0_11
+from support.releases import RELEASE_0_12
 from support.step_replay import GROUP, RecordingReplica, replayed
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
@@ -139,7 +139,7 @@ def test_splicing_stores_what_decoding_does(seeds, monkeypatch):
 def test_the_last_release_makes_the_same_steps_and_stores_the_same_bytes(seeds, tmp_path):
     replicas = [History(seed).replica for seed in range(seeds)]
     (tmp_path / "calls").write_bytes(pickle.dumps([each.calls for each in replicas]))
-    result = RELEASE_0_11.python("-P", step_replay.__file__, str(tmp_path / "calls"))
+    result = RELEASE_0_12.python("-P", step_replay.__file__, str(tmp_path / "calls"))
     assert result.returncode == 0, result.stderr
     for seed, (replica, line) in enumerate(zip(replicas, result.stdout.splitlines(), strict=True)):
         assert line.split() == replica.digests, seed

@@ -1,4 +1,4 @@
-"""Upgrades three hosts from 0.11.0 while an application on a fourth calls them. Run it in private namespaces."""
+"""Upgrades three hosts from 0.12.0 while an application on a fourth calls them. Run it in private namespaces."""
 
 import os
 import subprocess
@@ -13,7 +13,7 @@ import pytest
 from chaos.network import Network
 from support.nodes import NodeProcess, running_nodes, wait_until
 from support.operator_guides import blocks_of
-from support.releases import RELEASE_0_11, Release
+from support.releases import RELEASE_0_12, Release
 
 from ringhold import AccessDenied, Client, ClientConfig
 
@@ -57,14 +57,6 @@ class Application:
         wait_until(lambda: node.http_status("/health/caught-up") == 200, "the node has caught up")
         self.wait_for_calls()
 
-    def check_refuses_to_start(self, node: NodeProcess) -> None:
-        assert node.terminate() == 0
-        node.release, node.environment = None, {}
-        node.start()
-        assert node.wait() != 0
-        assert "RINGHOLD_TRUST=everyone" in node.output.splitlines()[-1]
-        self.wait_for_calls()
-
 
 @contextmanager
 def running_application(nodes: Sequence[NodeProcess], token: str | None) -> Iterator[Application]:
@@ -90,16 +82,14 @@ def run_on(node: NodeProcess, script: str) -> None:
 def upgrade_with_users(nodes: Sequence[NodeProcess], folder: Path) -> None:
     run_on(nodes[0], "ringhold user create root --role admin -o plain > root.token")
     with running_application(nodes, (folder / "root.token").read_text().strip()) as application:
-        for node, release in zip([nodes[0], nodes[0], *nodes], [None, RELEASE_0_11, None, None, None], strict=True):
+        for node, release in zip([nodes[0], nodes[0], *nodes], [None, RELEASE_0_12, None, None, None], strict=True):
             application.restart(node, release)
 
 
 def upgrade_without_users(nodes: Sequence[NodeProcess], folder: Path) -> None:
     with running_application(nodes, None) as application:
-        application.check_refuses_to_start(nodes[0])
         application.restart(nodes[0], None, RINGHOLD_TRUST="everyone")
-        application.restart(nodes[0], RELEASE_0_11)
-        application.check_refuses_to_start(nodes[0])
+        application.restart(nodes[0], RELEASE_0_12, RINGHOLD_TRUST="everyone")
         for node in nodes:
             application.restart(node, None, RINGHOLD_TRUST="everyone")
 
@@ -126,8 +116,9 @@ def main(folder: Path, scenario: str) -> None:
             f"{host.address}:50052",
             folder / host.name,
             [*arguments, "--host", host.name],
+            {"RINGHOLD_TRUST": "everyone"} if scenario == "open" else {},
             command_prefix=host.command_prefix,
-            release=RELEASE_0_11,
+            release=RELEASE_0_12,
         )
         for host in hosts
     ]

@@ -1,4 +1,4 @@
-"""The upgrade from 0.11.0, in which `insecure` admitted everybody, cuts off no application (P14)."""
+"""An upgrade cuts off no application (P14). Up to 0.11.0, `insecure` admitted everybody."""
 
 import os
 import subprocess
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from chaos.network import PRIVATE, why_unavailable
 from support.nodes import found_with, node_processes, running_nodes
-from support.releases import RELEASE_0_11
+from support.releases import RELEASE_0_11, RELEASE_0_12
 from support.skips import skip_without
 
 pytestmark = pytest.mark.long
@@ -33,11 +33,11 @@ def test_only_a_directory_that_an_earlier_release_left_open_needs_trust(tmp_path
 @pytest.mark.timeout(290)
 @pytest.mark.parametrize("scenario", ["users", "open"])
 def test_no_call_fails_during_a_rolling_upgrade(scenario, tmp_path):
-    """Each includes a rollback. The open cluster gets `trust=everyone`, and is then closed as the manual says."""
+    """Each includes a rollback. The open cluster has `trust=everyone`, and is then closed as the manual says."""
     skip_without("ip", "openssl")
     if reason := why_unavailable():
         pytest.skip(f"this user may not create network namespaces: {reason}")
-    RELEASE_0_11.unpack()
+    RELEASE_0_12.unpack()
     environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
     command = [*PRIVATE, sys.executable, "-m", "releases.access_upgrade", tmp_path, scenario]
     subprocess.run(command, cwd=Path(__file__).parents[1], env=environment, check=True)

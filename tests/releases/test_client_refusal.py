@@ -8,13 +8,13 @@ import pytest
 from support.command_line import runner_for
 from support.connect_proxy import connect_proxy
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_1_FORMAT_1, RELEASE_0_8, RELEASE_0_9, RELEASE_0_11
+from support.releases import RELEASE_0_1_FORMAT_1, RELEASE_0_11, RELEASE_0_12
 
 from ringhold import AsyncClient, Client, ClientConfig, Grant, Right, Role, Set, Unsupported
 
 pytestmark = pytest.mark.long
 
-REFUSAL = "this client needs feature level 8"
+REFUSAL = "this client needs feature level 9"
 
 CALLS = (
     lambda it: it.set("k", "new", if_absent=True),
@@ -68,7 +68,7 @@ def restart_as(node, release):
 def refused():
     with pytest.raises(Unsupported, match=REFUSAL) as caught:
         yield
-    assert (caught.value.reason, caught.value.details["needed_level"]) == ("FEATURE_NOT_ENABLED", "8")
+    assert (caught.value.reason, caught.value.details["needed_level"]) == ("FEATURE_NOT_ENABLED", "9")
 
 
 async def check_async_calls(endpoint, config):
@@ -106,6 +106,7 @@ def in_own_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.exhaustive
 def test_nodes_of_format_1_get_no_write(tmp_path, monkeypatch, capsysbinary):
     """They would ignore its condition."""
     node = node_of(RELEASE_0_1_FORMAT_1, tmp_path)
@@ -117,20 +118,20 @@ def test_nodes_of_format_1_get_no_write(tmp_path, monkeypatch, capsysbinary):
 
 
 def test_a_running_client_continues_when_the_level_is_raised(tmp_path, monkeypatch, capsysbinary):
-    """`cluster upgrade` is refused on 0.8.0, and works on 0.11.0, which has kept level 7."""
-    node = node_of(RELEASE_0_8, tmp_path)
+    """`cluster upgrade` is refused on 0.11.0, and works on 0.12.0, which has kept level 8."""
+    node = node_of(RELEASE_0_11, tmp_path)
     ringhold = runner_for([node.grpc], monkeypatch, capsysbinary)
     with running_nodes([node]), Client(node.grpc) as client:
         by_own_command(node, "set", "k", "old")
         check_calls(node.grpc)
         check_commands(ringhold, "cluster upgrade")
 
-        restart_as(node, RELEASE_0_11)
+        restart_as(node, RELEASE_0_12)
         check_calls(node.grpc, ClientConfig(direct=False, coalesce=False, ask_leaders=False))
         check_commands(ringhold)
         with refused():
             client.get("k")
-        assert ringhold("cluster", "upgrade", "-o", "plain").out == b"8\n"
+        assert ringhold("cluster", "upgrade", "-o", "plain").out == b"9\n"
         assert [(each.key, each.value) for each in client.scan()] == [(b"k", b"old")]
         assert client.set("k", "new")
         assert [ringhold(*each.split()).code for each in ("get k", "health", "scrub")] == [0, 0, 0]
@@ -139,7 +140,7 @@ def test_a_running_client_continues_when_the_level_is_raised(tmp_path, monkeypat
 @pytest.mark.exhaustive
 def test_a_running_client_continues_after_a_full_stop(tmp_path, monkeypatch):
     """The client reaches the node through a proxy, by another name than its own, as behind a load balancer."""
-    node = node_of(RELEASE_0_8, tmp_path)
+    node = node_of(RELEASE_0_11, tmp_path)
     port = int(node.grpc.rpartition(":")[2])
     endpoint, config = f"localhost:{port}", ClientConfig(use_proxy=True)
     routes = {endpoint: port}
@@ -152,9 +153,8 @@ def test_a_running_client_continues_after_a_full_stop(tmp_path, monkeypatch):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("release", [RELEASE_0_9, RELEASE_0_11], ids=["0.9.0", "0.11.0"])
-def test_a_user_who_may_only_write_is_served_at_the_minimum_level(release, tmp_path):
-    node = node_of(release, tmp_path)
+def test_a_user_who_may_only_write_is_served_at_the_minimum_level(tmp_path):
+    node = node_of(RELEASE_0_12, tmp_path)
     with running_nodes([node]), Client(node.grpc) as owner:
         admin_token = owner.admin.create_user("root", roles=["admin"])
         with Client(node.grpc, token=admin_token) as admin:

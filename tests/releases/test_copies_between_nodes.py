@@ -11,7 +11,7 @@ import pytest
 from support.gateways import replicas_have
 from support.nodes import found_with, metrics_of, node_processes, restart_with_seeds, running_nodes, wait_until
 from support.relay import relay_to
-from support.releases import RELEASE_0_9, RELEASE_0_11
+from support.releases import RELEASE_0_12
 
 from ringhold import Client
 from ringhold.api.limits import KIB, MIB
@@ -76,10 +76,8 @@ def check_copy(source, target, records):
 @pytest.mark.parametrize(
     "releases",
     [
-        pytest.param((RELEASE_0_11, None), id="from"),
-        pytest.param((None, RELEASE_0_11), id="to", marks=pytest.mark.exhaustive),
-        pytest.param((RELEASE_0_9, None), id="from-oldest", marks=pytest.mark.exhaustive),
-        pytest.param((None, RELEASE_0_9), id="to-oldest", marks=pytest.mark.exhaustive),
+        pytest.param((RELEASE_0_12, None), id="from"),
+        pytest.param((None, RELEASE_0_12), id="to", marks=pytest.mark.exhaustive),
     ],
 )
 def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, releases):
@@ -119,13 +117,13 @@ async def test_a_copy_is_resumed_after_its_connection_has_broken(tmp_path):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("releases", [(RELEASE_0_9, None), (None, RELEASE_0_9)], ids=["from", "to"])
+@pytest.mark.parametrize("releases", [(RELEASE_0_12, None), (None, RELEASE_0_12)], ids=["from", "to"])
 def test_table_files_pass_between_the_releases(tmp_path, releases):
     """The replica is large enough for tables, and both nodes run RocksDB."""
     source, target = source_and_target(tmp_path)
     for node in (source, target):
         node.arguments += ["--engine", "rocksdb"]
-    found_with(RELEASE_0_9, source)
+    found_with(RELEASE_0_12, source)
     source.release, target.release = releases
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=34) as records:
@@ -140,7 +138,7 @@ def test_a_node_that_has_ingested_table_files_can_roll_back(tmp_path):
     source, target = source_and_target(tmp_path)
     for node in (source, target):
         node.arguments += ["--engine", "rocksdb", "--log-format", "json"]
-    found_with(RELEASE_0_9, source)
+    found_with(RELEASE_0_12, source)
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=34) as records:
             restart_with_seeds(source, target)
@@ -148,7 +146,7 @@ def test_a_node_that_has_ingested_table_files_can_roll_back(tmp_path):
             wait_for_copy(target)
         assert target.terminate() == 0
         assert re.search(r'"tables": ?[1-9]', target.output), target.output
-        target.release = RELEASE_0_9
+        target.release = RELEASE_0_12
         target.start()
         target.wait_until_ready()
         check_copy(source, target, records)

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from releases.stopped_clusters import FIXTURE_NAMES, recover_alone, run_command, stored_level, unpack_cluster
 from releases.upgraded_folders import files_of, format_of, topology_of
-from support.nodes import node_processes, running_nodes, wait_until
+from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import (
     RELEASE_0_1,
     RELEASE_0_2,
@@ -18,6 +18,7 @@ from support.releases import (
     RELEASE_0_6,
     RELEASE_0_8,
     RELEASE_0_11,
+    RELEASE_0_12,
 )
 
 from ringhold import Client, DuplicateValue
@@ -33,7 +34,7 @@ from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 pytestmark = pytest.mark.long
 
 FORMAT_OF_MINIMUM = format_of_level(FEATURE_LEVEL_MIN)
-WAYS_OUT = ("Stop all nodes", "roll all nodes to 0.11.0 and run `ringhold cluster upgrade`")
+WAYS_OUT = ("Stop all nodes", "roll all nodes to 0.12.0 and run `ringhold cluster upgrade`")
 STORED = [
     (RELEASE_0_1, "sqlite"),
     (RELEASE_0_2, "rocksdb"),
@@ -42,6 +43,7 @@ STORED = [
     (RELEASE_0_5, "sqlite"),
     (RELEASE_0_6, "rocksdb"),
     (RELEASE_0_8, "sqlite"),
+    (RELEASE_0_11, "rocksdb"),
 ]
 each_stored_level = pytest.mark.parametrize(("release", "engine"), STORED, ids=[FIXTURE_NAMES[it] for it, _ in STORED])
 
@@ -85,7 +87,7 @@ def is_refused(node, by):
     )
 
 
-@pytest.mark.ci_variants("format-4")
+@pytest.mark.ci_variants("release-0.11")
 @each_stored_level
 def test_a_cluster_with_a_dead_node_serves_and_stores_the_level_once_it_is_removed(release, engine, tmp_path):
     """Meanwhile it has every feature of the minimum level."""
@@ -123,13 +125,13 @@ def test_recover_opens_old_directories(release, engine, tmp_path):
         run_command(cluster, [survivor], "scrub", "--all")
 
 
-@pytest.mark.ci_variants("0.8.0")
+@pytest.mark.ci_variants("0.12.0 at level 8")
 @pytest.mark.parametrize(
     ("founder", "others", "engine"),
     [
-        pytest.param(RELEASE_0_8, RELEASE_0_8, "sqlite", id="0.8.0"),
+        pytest.param(RELEASE_0_11, RELEASE_0_12, "sqlite", id="0.12.0 at level 8"),
+        pytest.param(RELEASE_0_11, RELEASE_0_11, "rocksdb", id="0.11.0"),
         pytest.param(RELEASE_0_1, RELEASE_0_1, "rocksdb", id="0.1.0"),
-        pytest.param(RELEASE_0_5, RELEASE_0_11, "rocksdb", id="0.11.0 at level 5"),
     ],
 )
 def test_a_rolling_upgrade_is_refused_and_a_full_stop_works(founder, others, engine, tmp_path):
@@ -156,15 +158,15 @@ def test_a_rolling_upgrade_is_refused_and_a_full_stop_works(founder, others, eng
 
 
 @pytest.mark.exhaustive
-def test_the_way_through_0_11_works(tmp_path):
-    nodes = old_nodes(tmp_path, RELEASE_0_8)
+def test_the_way_through_0_12_works(tmp_path):
+    nodes = old_nodes(tmp_path, RELEASE_0_11)
     with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
-        command_of(RELEASE_0_8, nodes[0], "set", "key", "value")
-        for release in (RELEASE_0_11, None):
+        command_of(RELEASE_0_11, nodes[0], "set", "key", "value")
+        for release in (RELEASE_0_12, None):
             for node in nodes:
                 assert node.terminate() == 0
                 start_as(release, node)
-            command_of(RELEASE_0_11, nodes[0], "cluster", "upgrade")
+            command_of(RELEASE_0_12, nodes[0], "cluster", "upgrade")
         assert (client.get("key").value, stored_level(nodes[0])) == (b"value", FEATURE_LEVEL)
 
 
@@ -173,17 +175,17 @@ def test_the_way_through_0_11_works(tmp_path):
     ("returning", "others", "level"),
     [
         pytest.param(RELEASE_0_5, RELEASE_0_5, 5, id="0.5.0"),
-        pytest.param(RELEASE_0_11, RELEASE_0_2, 2, id="0.11.0 at level 2"),
+        pytest.param(RELEASE_0_12, RELEASE_0_11, 8, id="0.12.0 at level 8"),
     ],
 )
 def test_an_old_node_that_returns_is_cut_off_until_it_is_upgraded(returning, others, level, tmp_path):
-    """It does not keep the upgraded nodes from restarting. 0.11.0 would refuse the quota in the log at level 2."""
+    """It does not keep the upgraded nodes from restarting. 0.12.0 would refuse the logged size of the history."""
     late, *upgraded = nodes = old_nodes(tmp_path, others)
     late.release = returning
     with running_nodes(nodes), Client([node.grpc for node in upgraded], timeout=60) as client:
         stop(*nodes)
         start_as(None, *upgraded)
-        client.admin.set_quota("new/", 1_000)
+        run_ringhold("cluster", "set", "history_bytes=1MiB", "--endpoints", upgraded[0].grpc).check_returncode()
         late.start()
         wait_until(lambda: any("earlier release runs on node-1" in it.output for it in upgraded), "the level waits")
         wait_until(lambda: is_refused(late, by=upgraded[0]), "the old node is refused")
@@ -226,16 +228,16 @@ async def confirm_pin_and_fail(node, until):
 
 
 @pytest.mark.exhaustive
-def test_a_node_that_has_missed_the_raise_returns_to_nodes_of_0_11(tmp_path):
+def test_a_node_that_has_missed_the_raise_returns_to_nodes_of_0_12(tmp_path):
     """It refuses their streams only until it has fetched their topology."""
-    late, *others = nodes = old_nodes(tmp_path, RELEASE_0_8)
+    late, *others = nodes = old_nodes(tmp_path, RELEASE_0_11)
     with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
         stop(*nodes)
         start_as(None, *others)
         asyncio.run(confirm_pin_and_fail(late, until=lambda: wait_for_minimum(*others)))
-        assert (format_of(late.data_dir), topology_of(late.data_dir, "sqlite").feature_level) == (FORMAT_OF_MINIMUM, 7)
+        assert (format_of(late.data_dir), topology_of(late.data_dir, "sqlite").feature_level) == (FORMAT_OF_MINIMUM, 8)
         stop(*others)
-        start_as(RELEASE_0_11, *others)
+        start_as(RELEASE_0_12, *others)
         start_as(None, late)
         stop(others[0])
         assert client.increment("needs the late node") == 1
@@ -247,7 +249,7 @@ def joiner_of(node, release):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("release", [RELEASE_0_2, RELEASE_0_8], ids=["0.2.0", "0.8.0"])
+@pytest.mark.parametrize("release", [RELEASE_0_2, RELEASE_0_11], ids=["0.2.0", "0.11.0"])
 def test_a_new_node_stays_out_of_an_old_cluster(release, tmp_path):
     nodes = old_nodes(tmp_path, release, 2)
     joiner = joiner_of(nodes[0], None)
@@ -268,7 +270,7 @@ def test_a_new_node_stays_out_of_an_old_cluster(release, tmp_path):
 def test_until_the_level_is_stored_only_this_release_is_admitted(tmp_path):
     cluster = unpack_cluster(tmp_path, RELEASE_0_5, "sqlite")
     _, *nodes = cluster.nodes(3)
-    joiner = joiner_of(nodes[0], RELEASE_0_11)
+    joiner = joiner_of(nodes[0], RELEASE_0_12)
     with running_nodes(nodes):
         try:
             joiner.start()
@@ -283,13 +285,13 @@ def test_until_the_level_is_stored_only_this_release_is_admitted(tmp_path):
 @pytest.mark.exhaustive
 def test_no_cluster_is_founded_with_an_old_node(tmp_path):
     new, old = nodes = old_nodes(tmp_path, None, 2)
-    old.release = RELEASE_0_8
+    old.release = RELEASE_0_11
     try:
         for node in nodes:
             node.start()
         wait_until(lambda: "too old, and need this one: node-2" in new.output, "the founder says why it waits")
         stop(old)
-        start_as(RELEASE_0_11, old)
+        start_as(RELEASE_0_12, old)
         assert stored_level(new) == FEATURE_LEVEL_MIN
     finally:
         stop(*nodes)

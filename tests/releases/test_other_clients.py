@@ -11,7 +11,7 @@ from releases import every_operation
 from releases.every_operation import OPERATIONS, WORKS
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_11, ROLLING_RELEASES
+from support.releases import ROLLING_RELEASES
 from surface import facts, outputs
 from surface.__main__ import described_by
 
@@ -59,14 +59,12 @@ def recorded_outputs():
     return facts.of_kinds(facts.parse(facts.RECORDING.read_text()), "json", "plain")
 
 
-@pytest.mark.ci_variants("0.11.0")
 @each_release
 def test_a_released_client_with_these_nodes(release, tmp_path):
     with node_of(None, tmp_path) as node:
         assert failures(release.python("-P", every_operation.__file__, node.grpc)) == {}
 
 
-@pytest.mark.ci_variants("0.11.0")
 @each_release
 def test_this_client_with_released_nodes(release, tmp_path):
     with node_of(release, tmp_path) as node:
@@ -91,14 +89,13 @@ def test_released_commands_with_these_nodes(release, tmp_path, monkeypatch):
         for line in LATER_COMMANDS:
             done = release.python("-P", "-m", "ringhold", *shlex.split(line), "--endpoints", node.grpc)
             assert done.returncode == 0, (line, done.stderr)
-    if release == RELEASE_0_11:  # the only one whose outputs are recorded
-        changed = facts.unannounced(facts.breaks(recorded_outputs(), printed))
-        of_problems = {  # the recorded single server was degraded, and this one is healthy
-            f"json {line}: {word}"
-            for line in ("health", "status", "status --watch")
-            for word in ("exit=1", ".problems[].message", ".problems[].reason")
-        }
-        assert changed <= {"json recover inspect", "json config show", *of_problems}
+    changed = facts.unannounced(facts.breaks(recorded_outputs(), printed))
+    of_problems = {  # the recorded single server was degraded, and this one is healthy
+        f"json {line}: {word}"
+        for line in ("health", "status", "status --watch")
+        for word in ("exit=1", ".problems[].message", ".problems[].reason")
+    }
+    assert changed <= {"json recover inspect", "json config show", *of_problems}
 
 
 @pytest.mark.exhaustive

@@ -17,7 +17,6 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, que
 
 pytestmark = pytest.mark.exhaustive
 
-RELEASES = {**ROLLING_RELEASES, "0.12.0": RELEASE_0_12}
 RECORDS = 24
 LIMITS = {f"RINGHOLD_LIMITS__PAGE_{name}_MAX": "3" for name in ("ITEMS", "COUNTED", "EXAMINED")}
 ODD = '{"odd": {"$in": [3, 1]}}'
@@ -102,7 +101,7 @@ def upgrade(node):
     node.wait_until_ready()
 
 
-@pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES)
+@pytest.mark.parametrize("release", ROLLING_RELEASES.values(), ids=ROLLING_RELEASES)
 def test_tokens_pass_between_the_releases(release, tmp_path):
     old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
     old.environment = new.environment = LIMITS

@@ -64,9 +64,7 @@ async def create(node, name="i", prefix=b""):
 
 
 async def listed(node):
-    return (
-        await node.indexes.list_definitions(indexes_pb2.ListDefinitionsRequest(reads_filters=True), soon(node))
-    ).indexes
+    return (await node.indexes.list_definitions(indexes_pb2.ListDefinitionsRequest(), soon(node))).indexes
 
 
 async def settled(node):

@@ -10,15 +10,13 @@ from simulation.world.healing_cluster import HealingCluster, run
 from simulation.world.shared_device import SharedDevice
 from support.virtual_time import pass_time
 
-from ringhold.api.errors import Compacted, Unsupported
+from ringhold.api.errors import Compacted
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.state.statemachine import history
 from ringhold.node.state.statemachine.operations import OUTCOME_SWEEP
 from ringhold.node.state.storage.keyspace import Kind
-from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL
-from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
 
@@ -135,33 +133,6 @@ def test_a_consumer_that_is_away_for_a_day_gets_every_change_once() -> None:
         assert sorted(changes, key=lambda each: each[0]) == sorted(billing.written)  # in order for each key
 
     run_billing(scenario)
-
-
-def test_the_settings_wait_for_the_upgrade_of_the_cluster() -> None:
-    """A consumer keeps its place through it."""
-
-    async def scenario(cluster: HealingCluster) -> None:
-        billing, releases = Billing(cluster), cluster.machines[0].environment.releases
-        releases.choose = lambda _: HISTORY_SETTINGS_LEVEL - 1
-        await cluster.start(heal_after_s=0)
-        await billing.leave()
-        await billing.write(5)
-        releases.choose = lambda _: FEATURE_LEVEL
-        for machine in cluster.machines:
-            await machine.stop()
-            machine.boot()
-            await cluster.simulator.wait_until_healthy()
-        with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
-            await cluster.change(history_bytes=MIB)
-        assert not (await cluster.status()).history.HasField("reach_s")
-        await cluster.change(raise_feature_level=True)
-        await cluster.change(history_bytes=MIB)
-        await pass_time(1)
-        await billing.write(20, b"{one}")
-        assert sorted(await billing.consume()) == sorted(billing.written)
-        assert await billing.check_replicas() == 25
-
-    run(scenario, founders=3)
 
 
 def test_a_raised_time_saves_a_consumer_that_is_away_already() -> None:

@@ -9,12 +9,12 @@ from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.errors import DuplicateValue, error_for
+from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
 from ringhold.node.cluster.replication.pending import keys_locked
-from ringhold.node.control.indexes import build_pace, builder, bulk_claims, claim_collector, free_claims
+from ringhold.node.control.indexes import build_pace, bulk_claims, claim_collector, free_claims
 from ringhold.node.control.indexes.bulk_claims import BulkClaims
 from ringhold.node.control.indexes.service import describe
 from ringhold.node.requests.transactions.claims import group_of_claim
@@ -23,11 +23,8 @@ from ringhold.node.state.statemachine.catalog import decode_copy
 from ringhold.node.state.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
 from ringhold.node.state.storage.keyspace import PREFIX_BYTES, Kind, kind_range, prefix
 from ringhold.ring.access import Permissions, Right
-from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 pytestmark = pytest.mark.long
-
-at_both_levels = pytest.mark.parametrize("level", [FEATURE_LEVEL, FEATURE_LEVEL_MIN], ids=["two passes", "one pass"])
 
 
 async def store(node, values, **others):
@@ -77,12 +74,11 @@ def numbered(count):
     return {b"k%d" % number: f"v{number}" for number in range(count)}
 
 
-@at_both_levels
 @virtual_time
-async def test_a_build_claims_every_value_although_a_leader_is_lost(monkeypatch, level):
+async def test_a_build_claims_every_value_although_a_leader_is_lost(monkeypatch):
     """Afterwards no other record can take one."""
     monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 2)
-    async with cluster(level=level) as made:
+    async with cluster() as made:
         await store(node := made.node(0), values := numbered(30))
         await create(node)
         await eventually(lambda: made.node(1).indexes.builder.records)
@@ -92,11 +88,10 @@ async def test_a_build_claims_every_value_although_a_leader_is_lost(monkeypatch,
         assert await damage_on(node) == []
 
 
-@at_both_levels
 @virtual_time
-async def test_a_build_lists_duplicates_and_succeeds_after_their_correction(level):
+async def test_a_build_lists_duplicates_and_succeeds_after_their_correction():
     """Of the records with one value, however many they are, all but one are listed, also by a second build."""
-    async with cluster(1, level=level) as made:
+    async with cluster(1) as made:
         keys = [b"far", b"away", *(b"{near}%d" % number for number in range(CANDIDATES_MAX + 1))]
         await store(node := made.node(0), dict.fromkeys(keys, "x"))
         index = await built(node)
@@ -113,11 +108,10 @@ async def test_a_build_lists_duplicates_and_succeeds_after_their_correction(leve
         assert (await holder_of(node, "x"), await found(node, b"x")) == (kept, 1)
 
 
-@at_both_levels
 @virtual_time
-async def test_records_beyond_the_claims_of_one_command_are_indexed(level):
+async def test_records_beyond_the_claims_of_one_command_are_indexed():
     """They are neither skipped nor reported."""
-    async with cluster(1, level=level) as made:
+    async with cluster(1) as made:
         count = GRANTS_MAX // 128 + 1
         await store(node := made.node(0), {b"{p}%d" % n: [f"{n}/{each}" for each in range(128)] for n in range(count)})
         assert (await built(node)).state == INDEX_STATE_READY
@@ -152,11 +146,10 @@ async def test_a_restore_reports_a_duplicate_as_a_failure_of_its_record():
         assert await holder_of(node, "y") == b"{p}2"
 
 
-@at_both_levels
 @virtual_time
-async def test_a_locked_record_holds_up_only_the_build_of_its_partition(level):
+async def test_a_locked_record_holds_up_only_the_build_of_its_partition():
     """That one ends when the lock does."""
-    async with cluster(1, level=level) as made:
+    async with cluster(1) as made:
         await store(node := made.node(0), numbered(40) | {b"{k0}twin": "v0"})
         group, propose = group_of(b"k0"), node.gateway.router.propose
         locked = True
@@ -173,24 +166,6 @@ async def test_a_locked_record_holds_up_only_the_build_of_its_partition(level):
         assert unfinished_groups(node) == [group]
         locked = False
         assert [each.records_failed for each in await settled(node)] == [1]
-
-
-@pytest.mark.exhaustive
-@virtual_time
-async def test_a_build_ends_if_only_small_steps_get_their_claims_in_time(monkeypatch):
-    claim_entries = builder.claim_entries
-
-    async def claim_slowly(step, group, submitter, rng, timeout_s):
-        await pass_time(min(len(step.records), timeout_s))
-        if len(step.records) >= timeout_s:
-            raise error_for("NO_QUORUM", "a partition did not answer in time")
-        await claim_entries(step, group, submitter, rng, timeout_s)
-
-    monkeypatch.setattr(builder, "claim_entries", claim_slowly)
-    async with cluster(1, level=FEATURE_LEVEL_MIN) as made:
-        await store(node := made.node(0), numbered(20))
-        await create(node)
-        assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
 
 
 @virtual_time

@@ -80,7 +80,7 @@ RELEASE_0_11 = Release("08d75e8d")
 """It has the same storage format and feature level as 0.9.0 and 0.10.0."""
 RELEASE_0_12 = Release("482028e9")
 
-ROLLING_RELEASES = {"0.9.0": RELEASE_0_9, "0.10.0": RELEASE_0_10, "0.11.0": RELEASE_0_11}
+ROLLING_RELEASES = {"0.12.0": RELEASE_0_12}
 """The releases whose nodes and clients work beside this one, by version. Of the others, only the data opens."""
 
 NAMING_ITS_RELEASE = """

@@ -112,7 +112,7 @@ async def names_with_entries(sender: AsyncSender) -> list[str]:
 
 async def index_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:
     """Lists the indexes, or at least `name`."""
-    request = ListDefinitionsRequest(name=name, reads_filters=True)
+    request = ListDefinitionsRequest(name=name)
     return listing_of(await sender.bulk_read(request, timeout))
 
 

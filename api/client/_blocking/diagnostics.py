@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from ringhold.core.language.arguments import Duration, Text, check_bool, to_bytes
 from ringhold.core.language.indexes.index_definitions import SIGNED_RULES
-from ringhold.core.language.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
+from ringhold.core.language.indexes.sort_orders import notation_advice
 from ringhold.core.language.values.paths import Path, names_of, path_text
 from ringhold.core.text.wording import worded
 from ringhold.ring.feature_levels import BORROWED_READINGS_LEVEL
@@ -232,10 +232,9 @@ class Diagnostics:
         return any(each.removeprefix("-").startswith(f"{path}:number") for each in fields)
 
     def relay(self, warnings: Iterable[str], warn: Callable[[str], None] = warn_application) -> None:
-        """Issues a node's warnings of slow queries. An earlier node also warns of sort fields that are optional."""
-        for message in map(self.sender.runnable, warnings):
-            if not message.startswith(ABSENT_SORT_FIELD):
-                warn(message)
+        """Issues a node's warnings of slow queries."""
+        for message in warnings:
+            warn(self.sender.runnable(message))
 
     def after_aggregate(self, named: "NamedAggregation", result: "Aggregate") -> None:
         self.after_result(result.total.count)

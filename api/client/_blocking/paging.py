@@ -113,7 +113,7 @@ def names_with_entries(sender: Sender) -> list[str]:
 
 def index_listing(sender: Sender, timeout: Duration | None, name: str = "") -> IndexListing:
     """Lists the indexes, or at least `name`."""
-    request = ListDefinitionsRequest(name=name, reads_filters=True)
+    request = ListDefinitionsRequest(name=name)
     return listing_of(sender.bulk_read(request, timeout))
 
 

@@ -213,8 +213,7 @@ def noted[Result](routing: "Routing", request: Any, call: Call[Result]) -> Call[
         keys, _ = written_and_read_keys([*request.then, *request.otherwise])
         write = note_write(OutsideWrite(routing, keys))
     else:
-        only_creates = request.condition.absent or request.condition.wrapped.absent
-        write = note_write(OutsideWrite(routing, [request.key]), only_creates=only_creates)
+        write = note_write(OutsideWrite(routing, [request.key]), only_creates=request.condition.absent)
     handle = call.handle
 
     def handle_and_note(event: Event, now: float) -> Effect[Any]:

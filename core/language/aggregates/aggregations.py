@@ -121,11 +121,6 @@ class Aggregation:
             if measure.function is Function.SUM and measure.field.conversion not in (None, Conversion.NUMBER):
                 raise invalid_aggregate(f"{str(measure.field)!r} is not a number, so it has no sum or average")
 
-    @property
-    def has_clock_period(self) -> bool:
-        fields = (*self.group_by, *(each.field for each in self.measures))
-        return any(each.period and each.period.is_of_clock for each in fields)
-
     def message(self) -> aggregates_pb2.Aggregation:
         message = aggregates_pb2.Aggregation(group_by=map(str, self.group_by), skip_invalid=self.skip_invalid)
         if self.refuse_if is not None:

@@ -1,7 +1,7 @@
 """Finds MongoDB's notation in a merge patch, which would store `$set` or "a.b" as a field. See docs/guide/patches.md.
 
 The gateway refuses such a patch unless its names are *literal*. So does the Python client, which also applies patches
-itself, and may talk to an earlier node. Other names with `$`, nested names with dots, and lists are data.
+itself. Other names with `$`, nested names with dots, and lists are data.
 """
 
 import json

@@ -141,7 +141,7 @@ class Filter:
 
     @property
     def identity(self) -> str:
-        """What page tokens are bound to. It leaves out the dialect markers, as the tokens of 0.11.0 do."""
+        """What page tokens are bound to. It leaves out the dialect markers, as the tokens of 0.12.0 do."""
         return without_dialects(self.text) if self.has_pattern else self.text
 
     @property

@@ -161,7 +161,6 @@ class _Positions:
 
     def __init__(self, program: PatternProgram) -> None:
         self.dialect = program.dialect
-        self.skips_empty = program.skips_empty
         self.is_caseless = program.is_caseless
         self.count = 0
         self.caseless_literals: dict[str, int] = defaultdict(int)
@@ -309,8 +308,6 @@ class Automaton:
 
     def search(self, text: str) -> Sliced[bool]:
         """Whether a part of the text matches."""
-        if self._positions.skips_empty and not text:
-            return False
         finder = (yield from self._start_finder(text)) if self._starts and len(text) > _SKIP_CHARACTERS_MIN else None
         length = len(text) - text.endswith("\n")
         state = self._state(0, START)

@@ -26,11 +26,6 @@ INSTRUCTIONS_MAX = 20_000
 """The limit for all patterns of a filter together. It bounds their memory, and the time for one character."""
 PROPERTIES_MAX = 32
 """The different names after `\\p` in a pattern. Looking up a script can't pause."""
-NOT_EMPTY = "(?#not-empty)"
-r"""A marker that follows that of a Python dialect, and says that the empty string does not match.
-
-Only clients of 0.11.0 send it. They may run on a Python before 3.14, whose `\B` does not hold in an empty string.
-"""
 
 _ESCAPE = r"\\(?:[pPx]\{[^}]{0,40}\}|[pP].|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|0[0-7]{0,2}|.)"
 _POSIX_CLASS = r"\[:\^?[a-z]+:\]"
@@ -76,7 +71,6 @@ class PatternProgram(NamedTuple):
     is_prefix: bool
     required: str
     required_lower: str
-    skips_empty: bool
     is_caseless: bool
     escapes: frozenset[str]
 
@@ -178,7 +172,6 @@ class _Parser:
             is_prefix=bool(prefix) and len(prefix) == len(outline) - 1,
             required=_longest_run(literals),
             required_lower=_longest_run([_caseless_literal(each) for each in outline]),
-            skips_empty=self._dialect is not Dialect.PCRE and pattern.startswith(self._dialect.value + NOT_EMPTY),
             is_caseless=self._is_caseless,
             escapes=frozenset(self._escapes),
         )

@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Any
 
 from .pattern_characters import VARIANTS_OF_ASCII, Assertion, Dialect
-from .pattern_syntax import NOT_EMPTY, BadPattern, parse_program
+from .pattern_syntax import BadPattern, parse_program
 
 MISJUDGED_TEXT = r"(?#misjudged)\A\b\B"
 """Matches nothing, until `without_dialects` replaces it by `_UNUSUAL_TEXT`. Page tokens of collections cover it."""
@@ -18,7 +18,7 @@ MISJUDGED_TEXT = r"(?#misjudged)\A\b\B"
 _UNUSUAL_TEXT = r"[^\t\n\r -~]|\n\z|\A\z"
 r"""Python has other classes and cases beyond ASCII, and another `\Z` and `^` at a last line feed.
 
-The empty string stays, because the page tokens of 0.11.0 cover this text.
+The empty string stays, because the page tokens of 0.12.0 cover this text.
 """
 
 _OPTIONS = {"i": re.IGNORECASE, "l": re.LOCALE, "m": re.MULTILINE, "s": re.DOTALL, "u": re.UNICODE, "x": re.VERBOSE}
@@ -28,7 +28,7 @@ _UNLIKE_LAYOUT = re.compile(r"[\x85\u200e\u200f\u2028\u2029]|#.*\\\n|\(\?#[^)]*\
 """Layout that differs: Python's verbose mode keeps these spaces, and its comments continue after a backslash."""
 _MARKED = re.compile(
     r'("\$regularExpression":\{"options":"[a-z]*","pattern":")'
-    f"(?:{re.escape(Dialect.PYTHON.value)}|{re.escape(Dialect.PYTHON_ASCII.value)})(?:{re.escape(NOT_EMPTY)})?"
+    f"(?:{re.escape(Dialect.PYTHON.value)}|{re.escape(Dialect.PYTHON_ASCII.value)})"
 )
 
 

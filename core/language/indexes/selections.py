@@ -13,7 +13,7 @@ def requested_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2
 
 
 def require_select(query: kv_pb2.GetByIndexRequest) -> None:
-    """Moves the match into `select`, where nodes up to 0.11.0 require it if the query has options."""
+    """Moves the match into `select`. Page tokens cover the form of a match, so a query must keep its form."""
     match query.WhichOneof("match"):
         case "equals":
             value = query.equals

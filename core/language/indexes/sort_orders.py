@@ -20,8 +20,7 @@ GAP_CAUSES = (
 """Why an index does not serve `$ne: null`, and when a rebuild helps (node/state/statemachine/index_gaps.py)."""
 
 SCANS_AFTER_INDEX = "this query scans all records under its prefix once the index runs out"
-ABSENT_SORT_FIELD = "no matching record has the sort field"
-"""The starts of two warnings, by which clients recognize them. Only nodes up to 0.11.0 send the second."""
+"""The start of a warning, by which clients recognize it."""
 MAY_QUERY_NO_INDEX = "You lack the permission query, without which no index serves: ask an administrator for it"
 """Replaces the advice to create an index. Clients recognize it, and add no advice of their own."""
 

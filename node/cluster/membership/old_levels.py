@@ -25,7 +25,7 @@ REQUEST_TIMEOUT_S = 2.0
 
 WAYS_TO_UPGRADE = (
     "Stop all nodes, copy their data directories, and start all with this release. To avoid that outage, first roll "
-    "all nodes to 0.11.0 and run `ringhold cluster upgrade`. See docs/operate/upgrade.md"
+    "all nodes to 0.12.0 and run `ringhold cluster upgrade`. See docs/operate/upgrade.md"
 )
 
 

@@ -195,7 +195,6 @@ class Exchange:
             return  # the session has ended
         queue.numbers.received = frame.number  # for the check of the link's health (links.py)
         queue.bytes_at_last_frame = session.bytes_received()
-        queue.accepts_packed = frame.accepts_packed
 
         queue.accept_replies(frame)
 
@@ -288,16 +287,12 @@ class Exchange:
     ) -> asyncio.Future[Reply | PackedRow]:
         """Request a linearizable read of one key. Timeouts and errors are those of `request`.
 
-        The future returns a PackedRow, or a Reply if either node has fallen back to the ordinary format.
+        The future returns a PackedRow, or a Reply if the peer has fallen back to the ordinary format.
         """
         queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
         timeout_ms = int((timeout_s + overtime_s) * 1000) or 1
-        read = pending.id, timeout_ms, group, key
-        if queue.accepts_packed:
-            pending.format = "packed read"
-            queue.reads.append(read)
-        else:
-            queue.requests.append(unpacked_read(read))
+        pending.format = "packed read"
+        queue.reads.append((pending.id, timeout_ms, group, key))
         return pending.reply
 
     def propose(
@@ -312,12 +307,8 @@ class Exchange:
         """Send one encoded command, like `read`. It may overtake earlier requests, or be overtaken."""
         queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
         timeout_ms = int((timeout_s + overtime_s) * 1000) or 1
-        command = pending.id, timeout_ms, group, encoded
-        if queue.accepts_packed:
-            pending.format = "packed command"
-            queue.commands.append(command)
-        else:
-            queue.requests.append(unpacked_command(command))
+        pending.format = "packed command"
+        queue.commands.append((pending.id, timeout_ms, group, encoded))
         return pending.reply
 
     # Packed calls: step 3. They are served only if that needs no waiting, neither for the data nor for unsent replies.

@@ -550,7 +550,6 @@ class NetworkTransport:
             cluster_id=self._cluster_id(),
             node_id=self._node_id,
             target_node_id=peer_id,
-            prefers_websocket=True,
             feature_level_min=FEATURE_LEVEL_MIN,
         )
         return self._incarnations.complete_hello(hello, peer_id)

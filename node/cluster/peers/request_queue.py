@@ -87,8 +87,6 @@ class RequestQueue(SendQueue[Frame]):
         self.requests: list[Request] = []
         self.reads: list[PackedCall] = []
         self.commands: list[PackedCall] = []
-        self.accepts_packed = False
-        """Whether the peer's last frame has said that it understands packed calls."""
 
         # Their timeouts. One timer serves all requests, because almost none times out.
         self.timer: asyncio.TimerHandle | None = None

@@ -108,7 +108,6 @@ class Installation:
             replica_id=self.replica_id,
             transfer_id=self.transfer_id,
             after_checksum=self.after_checksum,
-            accepts_changes=True,
             is_repair_only=self.is_repair_only,
             table_engine=self.table_engine,
         )

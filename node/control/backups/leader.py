@@ -100,7 +100,7 @@ class BackupLeader:
         """End holds. With a lease, each group first logs a marker, and this returns when all of them are applied."""
         request, part, markers = sent.release, BeginInstantResponse(), []
         rules = AccessRules()
-        reply = ReleaseReply(has_ready_ids=True)
+        reply = ReleaseReply()
         marked = request.groups if request.lease_ms else ()
         kept_from = dict(zip(request.groups, request.kept_from, strict=False))  # empty unless for a restore point
         partitions: dict[int, PartitionAtInstant] = {}

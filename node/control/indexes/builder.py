@@ -22,14 +22,12 @@ from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
-from ringhold.ring.feature_levels import BULK_CLAIMS_LEVEL
 from ringhold.ring.topology import partition_of_group
 
 from ...base.runtime.slices import with_pauses
 from ...cluster.replication.pending import keys_locked
 from ...cluster.replication.replication import Replication
 from ...context import NodeContext
-from ...requests.gateway.submitter import Submitter
 from ...requests.router.failures import PEER_ERRORS
 from ...requests.router.outcomes import check_answered
 from ...requests.router.router import Router
@@ -44,10 +42,9 @@ from ...state.storage import keyspace
 from ...state.storage.checksums import Damaged, verify_checksum
 from ...state.storage.engine import Reader
 from ...state.storage.keyspace import row_key
-from .build_pace import CLAIMING_ROUND_TRIPS, PACED_STEP_RECORDS_MAX, PAUSE_S_MAX, BuildPace
+from .build_pace import PACED_STEP_RECORDS_MAX, PAUSE_S_MAX, BuildPace
 from .build_quotas import BuildQuotas, BuildRoom
 from .bulk_claims import BulkClaims
-from .step_claims import claim_entries
 from .step_draft import StepDraft
 from .survey import next_survey_step
 
@@ -63,7 +60,7 @@ class IndexBuilder:
         *,
         context: NodeContext,
         replication: Replication,
-        submitter: Submitter,
+        router: Router,
         quotas: BuildQuotas,
         pace: BuildPace,
         bulk_claims: BulkClaims,
@@ -72,8 +69,7 @@ class IndexBuilder:
         self._context = context
         self._replication = replication
         self._groups = replication.groups
-        self._router = submitter.router
-        self._submitter = submitter
+        self._router = router
         self._quotas = quotas
         self._pace = pace
         self._bulk_claims = bulk_claims
@@ -163,11 +159,8 @@ class IndexBuilder:
                 self._claiming[group] = None
                 return False
             room = self._quotas.room_for_step(index.entry, machine.state.mode)
-            needs_claims = index.entry.is_unique and index.state == BUILDING
-            claims_now = needs_claims and not self._may_claim_in_bulk()
-            records_max = self._pace.transaction_records_max if claims_now else self._pace.records_max
             word_indexes = machine.indexes.outline(engine).word_indexes
-            steps = next_step(engine, group, stamp, index, room, records_max, word_indexes)
+            steps = next_step(engine, group, stamp, index, room, self._pace.records_max, word_indexes)
             step = await with_pauses(steps, work_max=SLICE_WORK_MAX)
             if not self._has_work(group):
                 return False
@@ -178,18 +171,11 @@ class IndexBuilder:
             return False
         if expired:  # a step ignores the problem of a record that is gone
             await remove_expired(expired, group, self._context, self._router)
-        step.defers_claims = needs_claims and not claims_now
-        if claims_now:
-            with self._pace.transaction():
-                await claim_entries(step, group, self._submitter, self._context.rng, self._pace.claiming_s_max)
-            self._pace.schedule.observe_round_trips(1 + CLAIMING_ROUND_TRIPS)
+        step.defers_claims = index.entry.is_unique and index.state == BUILDING
         if not self._has_work(group):
             return False
         await self._propose(group, index, step)
         return True
-
-    def _may_claim_in_bulk(self) -> bool:
-        return self._context.topology_store.topology.feature_level >= BULK_CLAIMS_LEVEL
 
     async def _take_survey_step(self, group: int) -> bool:
         """Take the next step of a survey. False if there is nothing to do here."""

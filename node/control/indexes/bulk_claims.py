@@ -80,7 +80,7 @@ class BulkClaims:
         claiming_writes: ClaimingWrites,
         pace: BuildPace,
     ) -> None:
-        self.requests = FreeClaimRequests(context=context, router=router, replica_set=replica_set)
+        self.requests = FreeClaimRequests(router=router, replica_set=replica_set)
         self._context = context
         self._router = router
         self._replica_set = replica_set

@@ -11,13 +11,11 @@ from itertools import count
 from ringhold.api.errors import Overloaded, Reason, RingholdError, error_for
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FreeClaimsReply, FreeClaimsRequest, Reply, Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import FreeClaims, IndexCommand
-from ringhold.ring.feature_levels import BULK_CLAIMS_LEVEL
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ...cluster.peers.exchange import RequestLost
 from ...cluster.replication.pending import LeadershipLost
 from ...cluster.replication.replicas import ReplicaSet
-from ...context import NodeContext
 from ...requests.router.outcomes import applied_outcome
 from ...requests.router.router import LeaderAttempt, Router
 from ...state.statemachine.catalog import are_valid_free_claims, encode_index_command
@@ -27,8 +25,7 @@ from .claim_audit import HeldEntry
 class FreeClaimRequests:
     """It both asks and answers."""
 
-    def __init__(self, *, context: NodeContext, router: Router, replica_set: ReplicaSet) -> None:
-        self._context = context
+    def __init__(self, *, router: Router, replica_set: ReplicaSet) -> None:
         self._router = router
         self._replica_set = replica_set
 
@@ -55,12 +52,10 @@ class FreeClaimRequests:
         return Reply(free_claims=await self._answer(request.free_claims, request.timeout_ms / 1000))
 
     async def _answer(self, request: FreeClaimsRequest, timeout_s: float) -> FreeClaimsReply:
-        groups, group, topology = self._router.groups, request.group, self._context.topology_store.current
+        groups, group = self._router.groups, request.group
         claims = FreeClaims(entries=request.entries, keys=request.keys)
         if group == SYSTEM_GROUP or not are_valid_free_claims(claims):  # replicas would stop at such a command (P11)
             raise RingholdError("UNKNOWN_REQUEST", "the request for claims is invalid")
-        if topology is None or topology.feature_level < BULK_CLAIMS_LEVEL:  # the sender tries again
-            raise error_for(Reason.NOT_READY, "this node has not learned of the feature level yet")
         if not groups.is_leader(group):
             raise self._replica_set.not_leader(group)
         command, now_ms = encode_index_command(IndexCommand(free_claims=claims)), groups.log_time_ms(group)

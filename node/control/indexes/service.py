@@ -21,7 +21,6 @@ from ringhold.ring.topology import SYSTEM_GROUP
 from ...base.runtime.slices import Slice
 from ...cluster.replication.replication import Replication
 from ...context import NodeContext
-from ...requests.gateway.submitter import Submitter
 from ...requests.router.router import Router
 from ...requests.transactions.claiming_writes import ClaimingWrites
 from ...state.statemachine.catalog import (
@@ -94,7 +93,6 @@ class IndexService:
     ) -> None:
         self._context = context
         self._quotas = quotas
-        submitter = Submitter(router=router, claiming_writes=claiming_writes)
         pace = BuildPace(context=context, replication=replication)
         self.bulk_claims = BulkClaims(
             context=context,
@@ -106,7 +104,7 @@ class IndexService:
         self.builder = builder = IndexBuilder(
             context=context,
             replication=replication,
-            submitter=submitter,
+            router=router,
             quotas=quotas,
             pace=pace,
             bulk_claims=self.bulk_claims,

@@ -14,13 +14,11 @@ from collections.abc import Mapping, Sequence
 from ringhold.api.errors import Conflict, Reason
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PurgeReply, PurgeRequest, Request
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest, PurgePlan, PurgeProgress
-from ringhold.ring.feature_levels import PURGE_LEVEL
 from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
 
 from ...context import NodeContext
 from ...requests.router.failures import PEER_ERRORS
 from ...requests.router.router import Router
-from ...state.statemachine.levels import not_enabled
 from .position import ID_BYTES, LEADER_TASKS, STAGES, Position, foreign_token
 from .worker import ANSWER_WAIT_S, PurgeWorker
 
@@ -50,10 +48,8 @@ class PurgeCoordinator:
         self._worker = worker
 
     async def begin(self, request: BeginPurgeRequest, deadline: float, _author: object = None) -> PurgePlan:
-        """Check that nothing prevents a purge, and say what it costs. Raises Unsupported and Conflict."""
+        """Check that nothing prevents a purge, and say what it costs. Raises Conflict."""
         topology = self._context.topology_store.topology
-        if topology.feature_level < PURGE_LEVEL:
-            raise not_enabled(PURGE_LEVEL, topology.feature_level)
         members = members_of(topology)
         replies = await self._ask(members, PurgeRequest(task=PurgeRequest.TASK_SURVEY), deadline)
         check_obstacles(replies, absent=[node for node in members if node not in replies])

@@ -6,9 +6,8 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PurgeReply, PurgeRequest, Reply, Request
-from ringhold.ring.feature_levels import PURGE_LEVEL
 from ringhold.ring.topology import Topology, group_of_partition
 
 from ...cluster.replication.pending import LeadershipLost, NotLeader
@@ -65,8 +64,6 @@ class PurgeWorker:
         """Raises Unavailable while the node has not opened its replicas, and RingholdError for an invalid request."""
         self._check_ready()
         request, topology = sent.purge, self._context.topology_store.topology
-        if topology.feature_level < PURGE_LEVEL:  # the sender has learned of the level first
-            raise error_for(Reason.NOT_READY, f"this node does not know feature level {PURGE_LEVEL} yet")
         if request.task == PurgeRequest.TASK_SURVEY:
             return Reply(purge=await self._survey())
         check_request(request, topology)

@@ -23,12 +23,10 @@ from ringhold.core.wire.changes import HEALING_OPERATIONS, HISTORY_OPERATIONS, c
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.ring import changes
 from ringhold.ring.access import Right
-from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL
 from ringhold.ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 
 from ...requests.router.router import LeaderAttempt, Router
-from ...state.statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities
@@ -224,9 +222,7 @@ def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) 
 
 
 def change_history(operation: cluster_pb2.ClusterOperation, topology: Topology) -> Topology:
-    """Set the time or the size of the change history. Raises Unsupported."""
-    if topology.feature_level < HISTORY_SETTINGS_LEVEL:
-        raise not_enabled(HISTORY_SETTINGS_LEVEL, topology.effective_level)
+    """Set the time or the size of the change history."""
     if operation.HasField("history_s"):
         return changes.with_history(topology, replace(topology.history, kept_s=operation.history_s))
     return changes.with_history(topology, replace(topology.history, bytes_max=operation.history_bytes))

@@ -13,7 +13,6 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
-from itertools import compress
 from typing import TypeAlias
 
 import msgspec
@@ -60,7 +59,7 @@ from .mutations import (
     record_not_allowed,
     refusal_of,
 )
-from .patch_names import check_accepted_before, names_refusal
+from .patch_names import check_patch_names
 from .submitter import Outcomes, Submitter
 
 OPERATION_WORK = 256
@@ -102,24 +101,12 @@ class BatchCommand(msgspec.Struct):
     mutations: list[Mutation] = msgspec.field(default_factory=list)
     has_patches: bool = False
     finds_anchor: bool = False
-    has_outcome: bool = False
     followers: Sequence["BatchCommand"] = ()
-    misread: dict[int, InvalidRequest] | None = None
-    """By position, the patches that are refused for their names, unless an earlier attempt has applied them."""
 
     @property
     def lacks_anchor(self) -> bool:
         """Whether the caller has given it an id, but no anchor, so that it needs that of its first attempt."""
         return self.has_callers_id and lacks_anchor(self.anchor)
-
-    def without_misread(self) -> "BatchCommand":
-        kept = [at for at, position in enumerate(self.positions) if position not in (self.misread or ())]
-        return replace(
-            self,
-            positions=[self.positions[at] for at in kept],
-            operations=[self.operations[at] for at in kept],
-            mutations=[self.mutations[at] for at in kept],
-        )
 
     def command(self) -> Command:
         operations = b"".join(self.operations)
@@ -208,16 +195,12 @@ class BatchInProgress:
         if request.request_id and not is_drawn(request.request_id):
             self._callers_id = request.request_id
         await self._sort_operations(request, shared_id)
-        if any(each.misread for each in self._commands):
-            writing = self._write_without_misread
-        else:
-            writing = partial(self._write, by_partition(self._commands))
         async with memory.enter() if self._reads else nullcontext() as self._reservation:
             if len(self._reads) > READS_PER_WAVE:
                 reads = [self._read_in_waves()]
             else:
                 reads = [self._read_partition(*where, items) for where, items in self._reads.items()]
-            await asyncio.gather(*reads, writing())
+            await asyncio.gather(*reads, self._write(by_partition(self._commands)))
         return response
 
     async def _sort_operations(self, request: kv_pb2.BatchRequest, shared_id: bytes) -> None:
@@ -246,61 +229,12 @@ class BatchInProgress:
                     case kind:
                         asked = getattr(operation, kind)
                         command = self._command_for(partition_of(asked.key, partitions), asked, shared_id)
-                        refusal = await names_refusal([asked]) if kind == "patch" else None
-                        if refusal is not None and not command.has_callers_id:
-                            raise refusal
+                        if kind == "patch":
+                            await check_patch_names([asked])
                         work += self._add_mutation(position, asked, command, topology)
-                        if refusal is not None:
-                            command.misread = (command.misread or {}) | {position: refusal}
             except RingholdError as error:
                 self._fail((position,), error)
                 work += step_work if operation.HasField("patch") else 0  # it may have been parsed to its end
-
-    async def _write_without_misread(self) -> None:
-        """Run the commands without their refused patches, unless an earlier attempt has applied them whole (P3).
-
-        The outcome of the other mutations tells which: a command with other operations under its id is REUSED. So
-        either the earlier attempt has won, and its outcome is fetched, or it can never be applied.
-        """
-        commands = [each for each in self._commands if each.positions]
-        reduced = [each.without_misread() for each in commands]
-        lone = [whole for whole, rest in zip(commands, reduced, strict=True) if not rest.positions]
-        applied = await asyncio.gather(*map(self._was_applied, lone))
-        repeated = {each.positions[0] for each in compress(lone, applied)}
-        await self._write(by_partition(reduced))
-        for whole, rest in zip(commands, reduced, strict=True):
-            if not rest.positions:
-                continue
-            result = self._results[rest.positions[0]]
-            if result.error.reason == Reason.REQUEST_ID_REUSED:
-                repeated.add(whole.positions[0])
-            elif whole.misread:
-                self._refuse_misread(whole, rest)
-        for command in (again := [each for each in commands if each.positions[0] in repeated]):
-            for position in command.positions:
-                self._results[position].Clear()
-        await self._write(by_partition(again))
-
-    async def _was_applied(self, command: BatchCommand) -> bool:
-        """Resolve a command that has only refused patches. Fails them unless it returns True."""
-        assert command.misread
-        group, refusal = group_of_partition(command.partition), command.misread[command.positions[0]]
-        try:
-            self._limits.check_request_id(command.request_id)
-            await check_accepted_before(refusal, self._router, group, command.command(), self._deadline)
-        except RingholdError as error:
-            for position, own in command.misread.items():
-                self._fail((position,), own if error.reason == refusal.reason else error)
-            return False
-        return True
-
-    def _refuse_misread(self, whole: BatchCommand, rest: BatchCommand) -> None:
-        """Without an outcome for the `rest`, an earlier attempt may have been applied, so its patches fail alike."""
-        for position, refusal in (whole.misread or {}).items():
-            if rest.has_outcome:
-                self._fail((position,), refusal)
-            else:
-                self._results[position].CopyFrom(self._results[rest.positions[0]])
 
     def _add_mutation(self, position: int, asked: MutationRequest, command: BatchCommand, topology: Topology) -> int:
         """Check a mutation and add it to its command. Returns the extra work of a heavy one. Raises RingholdError."""
@@ -588,7 +522,6 @@ class BatchInProgress:
         except RingholdError as error:
             self._fail(command.positions, error)
         else:
-            command.has_outcome = True
             header = header_of(command.partition, topology, applied.log_time_ms)
             each = zip(command.positions, command.mutations, command.operations, outcome.results, strict=True)
             for position, mutation, operation, result in each:

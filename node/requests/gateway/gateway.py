@@ -91,7 +91,7 @@ from .bulk.key_pages import KeyPages
 from .bulk.patch_first import FirstPatches
 from .bulk.patch_matches import MatchPatches
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
-from .patch_names import check_accepted_before, names_refusal
+from .patch_names import check_patch_names
 from .submitter import Submitter
 from .transaction_requests import (
     operations_of,
@@ -196,7 +196,7 @@ class Gateway:
         mutation = MUTATIONS[type(request)]
         is_patch = mutation.response is kv_pb2.PatchResponse
         if is_patch and isinstance(request, kv_pb2.PatchRequest):
-            await self._check_names([request], request, request.key, deadline, user)
+            await check_patch_names([request])
             if request.return_record:
                 return await self._patch_and_read(request, deadline, user)
         if getattr(request, "return_previous", False):
@@ -288,7 +288,7 @@ class Gateway:
         keys, reads = keys_of_transaction(request), reads_in(request.when[:])
         if any(operation[0] in PATCH_KINDS for operation in chain(*lists)):
             patches = [each.patch for each in (*request.then, *request.otherwise) if each.HasField("patch")]
-            await self._check_names(patches, request, keys[0], deadline, user)
+            await check_patch_names(patches)
         validation = None
         if reads and spans_shards(reads):  # its queries have read several partitions, and must still have their results
             conditions = unlocked_conditions(request)
@@ -304,22 +304,6 @@ class Gateway:
                 return await self._compare_without_log(validation, keys[0], deadline)
         outcome, header = await self._propose_transaction(request, keys, lists, deadline, user, validation)
         return transact_response(request, outcome, header, user)
-
-    async def _check_names(
-        self,
-        patches: Sequence[kv_pb2.PatchRequest],
-        request: kv_pb2.PatchRequest | kv_pb2.TransactRequest,
-        key: bytes,
-        deadline: float,
-        user: Permissions | None,
-    ) -> None:
-        """Refuse MongoDB's notation in the patches of a request, whose outcome is in the partition of `key`."""
-        if (refusal := await names_refusal(patches)) is not None:
-            topology = self._topology()
-            self.limits.check_request_id(request.request_id)
-            identity = Command(request.request_id, request.anchor, owner=owner_of(user))
-            group = group_of_partition(partition_of(key, topology.partitions))
-            await check_accepted_before(refusal, self.router, group, identity, deadline)
 
     async def _propose_transaction(
         self,

@@ -48,9 +48,6 @@ MATCHES_MAX = 100_000
 BYTES_MAX = 64 * MIB
 """The limits on a query from another node, which may be configured for larger pages than this one."""
 
-NO_JOINT_LIMIT = 2**32 - 1
-"""With this `joint_slices_max`, a leader of 0.9.0 also stops reads only when it has too many."""
-
 
 def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> QueryRequest:
     """Build the request for some groups of one node. The conditions spare a plain query the cost of rare fields."""
@@ -69,7 +66,7 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         examined_max=spec.limits.examined_max,
         all_indexes=spec.source.all_indexes,
         key_prefixes=spec.test.key_prefixes,
-        joint_slices_max=NO_JOINT_LIMIT if spec.budget.may_stop else None,
+        joint_slices_max=0 if spec.budget.may_stop else None,
         began_at=spec.budget.began_at,
     )
     if spec.budget.small_slices != SMALL_QUERY_MAX:
@@ -179,7 +176,6 @@ def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: Quer
         absent_sort_fields=found.absent_sort_fields,
         index_has_all_matches=found.index_has_all_matches,
         next_in_time=found.next_in_time,
-        sorts_arrays_by_entries=request.HasField("sort"),
         slices=slices,
         shortcuts=found.shortcuts,
         examined_besides=found.examined_besides,

@@ -16,7 +16,7 @@ from ...cluster.replication.pending import AnchorOutOfRange, LeadershipLost, Not
 from ...cluster.replication.proposals import Proposals
 from ...cluster.replication.replicas import ReplicaSet
 from ...state.statemachine.history import RENEW_AFTER_MS, size_of, terms_in
-from ...state.statemachine.operations import KEEP_ELASTIC_HISTORY, Command, encode_operation
+from ...state.statemachine.operations import Command
 from ...state.statemachine.records import RecordStateMachine
 from ...state.storage.checksums import Damaged
 from ...state.storage.engine import Engine
@@ -105,8 +105,7 @@ class LocalHistory:
         if not self._needs_renewal(group):
             return
         log_time_ms = self._groups.log_time_ms(group)
-        terms = terms_in(self._topology())
-        operation = terms.operation(is_watched=True) if terms else encode_operation(KEEP_ELASTIC_HISTORY, b"")
+        operation = terms_in(self._topology()).operation(is_watched=True)
         command = Command(b"history/%d" % log_time_ms, log_time_ms, operation)
         with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
             async with asyncio.timeout(KEEP_TIMEOUT_S):

@@ -13,8 +13,7 @@ from ...base.tls.subject import Subject
 PROXY_HEADERS = frozenset({"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip", "via"})
 """Headers that a proxy adds to a request. The connection then says nothing about who has sent it."""
 
-RELEASES_UP_TO_0_11 = frozenset(f"0.{minor}.0" for minor in range(4, 12))
-RELEASES_UP_TO_0_12 = RELEASES_UP_TO_0_11 | {"0.12.0"}
+RELEASES_UP_TO_0_12 = frozenset(f"0.{minor}.0" for minor in range(4, 13))
 
 
 class Caller(msgspec.Struct):

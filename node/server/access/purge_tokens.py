@@ -18,7 +18,7 @@ def with_signed_token(handler: Callable[..., Awaitable[Any]], secrets: ClusterSe
     async def handle(request: Any, *further: object) -> Any:
         if isinstance(request, ContinuePurgeRequest):
             signature, token = request.token[:SIGNATURE_BYTES], request.token[SIGNATURE_BYTES:]
-            if not any(hmac.compare_digest(signature, signature_of(token, each)) for each in secrets.accepted):
+            if not any(hmac.compare_digest(signature, signature_of(token, each)) for each in secrets.all):
                 raise foreign_token()
             request = ContinuePurgeRequest(token=token)
         response = await handler(request, *further)

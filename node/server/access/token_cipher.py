@@ -71,7 +71,7 @@ def decrypt_token(encrypted: bytes, secrets: ClusterSecrets) -> bytes:
     """The inverse of `encrypt_token`. Raises InvalidRequest (BAD_PAGE_TOKEN)."""
     from cryptography.exceptions import InvalidTag
 
-    for secret in secrets.accepted:
+    for secret in secrets.all:
         with suppress(InvalidTag):
             return cipher_of(secret).decrypt(encrypted, None)
     raise invalid_token("the page token is damaged, or older than the cluster secret")

@@ -41,7 +41,7 @@ def session_cookie(token: str, secrets: ClusterSecrets, now_ms: int) -> str:
 
 def session_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> ConsoleSession | None:
     """The inverse of `session_cookie`. None if the cookie is too old, damaged, or made with another secret."""
-    for secret in secrets.accepted if cookie else ():
+    for secret in secrets.all if cookie else ():
         with suppress(InvalidTag, ValueError):
             content = session_cipher(secret).decrypt(decode_base64url(cookie), None)
             is_valid = now_ms < int.from_bytes(content[:TIME_BYTES])
@@ -57,7 +57,7 @@ def sealed_token(token: str, cookie: str, secrets: ClusterSecrets) -> str:
 
 def unsealed_token(sealed: str, cookie: str, secrets: ClusterSecrets) -> str:
     """The inverse of `sealed_token`. Empty if it is damaged, or was made for another session."""
-    for secret in secrets.accepted if sealed else ():
+    for secret in secrets.all if sealed else ():
         with suppress(InvalidTag, ValueError):
             return session_cipher(secret).decrypt(decode_base64url(sealed), seal_of(cookie)).decode()
     return ""
@@ -78,7 +78,7 @@ def form_proof(cookie: str, secret: bytes) -> str:
 
 def check_form_proof(proof: str, cookie: str, secrets: ClusterSecrets) -> None:
     """Raises AccessDenied unless the form was made for this session."""
-    if not any(hmac.compare_digest(proof.encode(), form_proof(cookie, each).encode()) for each in secrets.accepted):
+    if not any(hmac.compare_digest(proof.encode(), form_proof(cookie, each).encode()) for each in secrets.all):
         raise error_for(Reason.PERMISSION_DENIED, "the form belongs to another session: load its page again")
 
 

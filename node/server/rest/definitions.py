@@ -185,7 +185,7 @@ async def after_build(
             raise error_for(Reason.INDEX_NOT_READY, f"the build of index {name!r} continues: {advice}", {"index": name})
         await asyncio.sleep(pause_s)
         pause_s, call.timeout_s = min(1.5 * pause_s, POLL_S_MAX), deadline - now()
-        listing = await call.run_other(indexes_pb2.ListDefinitionsRequest(name=name, reads_filters=True))
+        listing = await call.run_other(indexes_pb2.ListDefinitionsRequest(name=name))
         if not (found := [each for each in listing.indexes if each.definition.name == name]):
             raise not_built(name, None)
         index = found[0]
@@ -222,7 +222,7 @@ async def create_index(call: RestCall, given: BuildParameters) -> DeclaredIndexJ
 
 async def list_definitions(call: RestCall, _given: Parameters) -> DeclaredIndexesJson:
     """List the declared indexes with their state."""
-    response = await call.run(indexes_pb2.ListDefinitionsRequest(reads_filters=True))
+    response = await call.run(indexes_pb2.ListDefinitionsRequest())
     return DeclaredIndexesJson(indexes=list(map(declared_index_json, response.indexes)))
 
 

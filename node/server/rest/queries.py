@@ -358,7 +358,7 @@ async def check_index_names(
 async def declared_names(call: RestCall) -> set[str]:
     """The names that an error may suggest. It has none to suggest if the listing fails."""
     with suppress(RingholdError):
-        listing = await call.run_other(indexes_pb2.ListDefinitionsRequest(reads_filters=True))
+        listing = await call.run_other(indexes_pb2.ListDefinitionsRequest())
         return {each.definition.name for each in listing.indexes}
     return set()
 

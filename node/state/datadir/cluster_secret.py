@@ -45,7 +45,7 @@ def read_cluster_secrets(path: Path) -> Sequence[bytes]:
         if len(content) > FILE_BYTES_MAX:
             raise ClusterSecretError(f"the cluster secret file {path} has more than {FILE_BYTES_MAX} bytes")
         # Any bytes are a secret, so the encoding matters only as the cause of a short line.
-        found = [secret for line in content.removeprefix(BOM_UTF8).splitlines() if (secret := line.strip())]
+        found = [secret for line in content.splitlines() if (secret := line.removeprefix(BOM_UTF8).strip())]
         if any(len(secret) < SECRET_LENGTH_MIN for secret in found):
             utf8_text(content)
     except FileNotFoundError as error:

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL, LARGE_ENTRY_HISTORY_LEVEL
+from ringhold.ring.feature_levels import LARGE_ENTRY_HISTORY_LEVEL
 from ringhold.ring.topology import HistoryRules, Topology
 
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
@@ -139,10 +139,7 @@ def with_defaults(rules: HistoryRules) -> tuple[int, int]:
     return rules.kept_s or (HISTORY_KEPT_MS - RENEW_AFTER_MS) // 1000, rules.bytes_max or HISTORY_BYTES_MAX
 
 
-def terms_in(topology: Topology) -> Terms | None:
-    """None while some node may not know LIMIT_HISTORY."""
-    if topology.feature_level < HISTORY_SETTINGS_LEVEL:
-        return None
+def terms_in(topology: Topology) -> Terms:
     kept_s, bytes_max = with_defaults(topology.history)
     fits_entries = topology.feature_level >= LARGE_ENTRY_HISTORY_LEVEL
     return Terms(topology.epoch, kept_s * 1000 + RENEW_AFTER_MS, bytes_max, fits_entries)

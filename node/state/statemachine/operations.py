@@ -733,12 +733,6 @@ def encode_standby_step(key: bytes, step: int) -> bytes:
     return encode_operation(STANDBY_STEP, key, step.to_bytes(NUMBER_BYTES, "big"))
 
 
-def encode_index_record(key: bytes, version: int, catalog_stamp: int, entries: bytes) -> bytes:
-    """The operation that gives a record of this version its entries, from `encode_derived`, in one unique index."""
-    content = catalog_stamp.to_bytes(NUMBER_BYTES, "big") + entries
-    return encode_operation(INDEX_RECORD, key, content, Condition(ConditionKind.VERSION, version))
-
-
 def encode_transaction(
     key: bytes, when: Collection[bytes], then: Collection[bytes], otherwise: Collection[bytes]
 ) -> bytes:

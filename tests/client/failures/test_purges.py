@@ -21,12 +21,11 @@ from support.planted_values import (
     plant,
     plant_in_outcomes,
 )
-from support.simulated_cluster import cluster as simulated_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import AsyncClient, Compacted, Conflict, InvalidRequest, RingholdError
+from ringhold import AsyncClient, Compacted, Conflict, InvalidRequest
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
-from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest, SlowRequest
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ContinuePurgeRequest, SlowRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.api.proto.ringhold.v1.usage_pb2 import CountUsageRequest
 from ringhold.node.cluster.scrub.progress import SCRUB_KEY, ScrubPosition, ScrubRecord, Stage
@@ -38,7 +37,6 @@ from ringhold.node.requests.watch import change_feed
 from ringhold.node.requests.watch.local_history import LocalHistory
 from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.state.storage.keyspace import Bounds
-from ringhold.ring.feature_levels import PURGE_LEVEL
 from ringhold.ring.topology import group_of_partition
 
 pytestmark = pytest.mark.long
@@ -346,11 +344,3 @@ async def test_a_token_of_the_callers_own_making_is_refused() -> None:
         for token in (b"", forged, bytes(32) + forged):
             with pytest.raises(InvalidRequest, match="purge again"):
                 await admin._run(admin._core.bulk_read(ContinuePurgeRequest(token=token), None))
-
-
-@virtual_time
-async def test_a_purge_needs_its_feature_level() -> None:
-    """An earlier release could not read its command."""
-    async with simulated_cluster(1, level=PURGE_LEVEL - 1) as made:
-        with pytest.raises(RingholdError, match="ringhold cluster upgrade"):
-            await made.node(0).purges.begin(BeginPurgeRequest(), 10**9)

@@ -1,7 +1,7 @@
 """The query of a shard uses an index that begins with the shard key, as if its filter had that key."""
 
 import json
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from enum import StrEnum
@@ -10,7 +10,7 @@ from uuid import UUID
 
 import pydantic
 import pytest
-from model.cluster import ModelCluster, client_of, replaced
+from model.cluster import ModelCluster, client_of
 from model.worlds import World
 from support.virtual_time import virtual_time
 
@@ -19,8 +19,7 @@ from ringhold.api.client._async.sender import AsyncSender
 from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, QueryRequest
 from ringhold.node.requests.gateway.bulk import key_pages
 from ringhold.node.requests.query.execution import key_walk
-from ringhold.node.requests.query.planning.criteria_planning import SCAN, CriteriaPlanning, check_criteria
-from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
+from ringhold.node.requests.query.planning.criteria_planning import SCAN, CriteriaPlanning
 
 pytestmark = pytest.mark.long
 
@@ -242,24 +241,15 @@ async def total_of(aggregate):
 
 
 @asynccontextmanager
-async def two_clients(level):
-    """Nodes below level 9 may be of a release that ignores `assumed_indexes`, so these don't get that field."""
+async def two_clients():
     cluster = ModelCluster(World(0, 2, has_slow_disks=False, limits={}, constants={}, client={}))
-    with cluster.installed(), replaced("FEATURE_LEVEL", level, "simulation.world.machines"), ExitStack() as stack:
-        if level < ASSUMED_INDEXES_LEVEL:
-            stack.enter_context(replaced("check_criteria", without_assumed_indexes, "ringhold.node.requests."))
+    with cluster.installed():
         await cluster.start()
         async with cluster.client() as client, cluster.client() as other:
             yield client, other, cluster.served
     assert not cluster.failures, cluster.failures
 
 
-def without_assumed_indexes(criteria, limits):
-    criteria.ClearField("assumed_indexes")
-    return check_criteria(criteria, limits)
-
-
-@pytest.mark.parametrize("level", [8, 9])
 @pytest.mark.parametrize(
     ("model", "fields", "unusual"),
     [
@@ -270,10 +260,10 @@ def without_assumed_indexes(criteria, limits):
     ids=["shard key", "bound", "undeclared index"],
 )
 @virtual_time
-async def test_an_index_that_another_client_drops_loses_no_record(level, model, fields, unusual):
+async def test_an_index_that_another_client_drops_loses_no_record(model, fields, unusual):
     """The client has just listed the index, which until then has refused the unusual value."""
     latest = {"latest": lambda shard: counted(shard.query(order_by="-at", limit=3))}  # no sort accepts `"at": true`
-    async with two_clients(level) as (client, other, _):
+    async with two_clients() as (client, other, _):
         for name, call in (CALLS if unusual["at"] is True else CALLS | latest).items():
             readings = client.collection(model, prefix=f"{name}/", shard_key="device")
             await readings.ensure_indexes()
@@ -289,7 +279,7 @@ async def test_an_index_that_another_client_drops_loses_no_record(level, model, 
 
 @virtual_time
 async def test_an_assumed_index_costs_no_listing_and_may_be_rebuilt_between_pages():
-    async with two_clients(9) as (client, other, served):
+    async with two_clients() as (client, other, served):
         readings = client.collection(IndexedCounted, prefix="r/", shard_key="device")
         await readings.ensure_indexes()
         shard = readings.shard(1)
@@ -317,10 +307,9 @@ def before_request(monkeypatch, is_meant, action):
     return pending
 
 
-@pytest.mark.parametrize("level", [8, 9])
 @virtual_time
-async def test_a_record_that_is_rewritten_after_a_drop_during_the_call_is_found(level, monkeypatch):
-    async with two_clients(level) as (client, other, _):
+async def test_a_record_that_is_rewritten_after_a_drop_during_the_call_is_found(monkeypatch):
+    async with two_clients() as (client, other, _):
         for name, call in CALLS.items():
             readings = client.collection(IndexedCounted, prefix=f"{name}/", shard_key="device")
             await readings.ensure_indexes()
@@ -340,7 +329,7 @@ async def test_a_record_that_is_rewritten_after_a_drop_during_the_call_is_found(
 async def test_a_delete_that_loses_its_index_reports_no_smaller_count(monkeypatch):
     monkeypatch.setattr(key_pages, "KEYS_PER_PAGE_MAX", 2)
     monkeypatch.setattr(key_walk, "SORTED_KEYS_MAX", 2)
-    async with two_clients(9) as (client, other, _):
+    async with two_clients() as (client, other, _):
         readings = client.collection(IndexedCounted, prefix="r/", shard_key="device")
         await readings.ensure_indexes()
         shard = readings.shard(1)
@@ -354,9 +343,8 @@ async def test_a_delete_that_loses_its_index_reports_no_smaller_count(monkeypatc
             await shard.query({"at": {"$lt": 9}}).delete()
 
 
-@pytest.mark.parametrize("level", [8, 9])
 @virtual_time
-async def test_a_commit_notices_an_unusual_form_after_an_assumed_index_is_dropped(level):
+async def test_a_commit_notices_an_unusual_form_after_an_assumed_index_is_dropped():
     """The query reads `any_form`, which accepts `"at": true`. Until it is dropped, `by_device` refuses that."""
 
     class Labeled(pydantic.BaseModel):
@@ -367,7 +355,7 @@ async def test_a_commit_notices_an_unusual_form_after_an_assumed_index_is_droppe
         at: int
 
     wanted = {"label": "a", **EARLY}
-    async with two_clients(level) as (client, other, _):
+    async with two_clients() as (client, other, _):
         readings = client.collection(Labeled, prefix="r/", shard_key="device")
         await readings.ensure_indexes()
         await client.create_index("any_form", prefix="r/", fields=["device", "label", "at"])

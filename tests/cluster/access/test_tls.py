@@ -22,7 +22,7 @@ import pytest
 from support.node_certificates import certificates
 from support.nodes import FEW_PARTITIONS, NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
-from support.releases import RELEASE_0_9
+from support.releases import RELEASE_0_12
 
 from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
 from ringhold.node.base.tls.creation import CertificateAuthority
@@ -262,7 +262,7 @@ def test_nodes_of_the_earlier_release_take_part(tmp_path: Path) -> None:
     nodes = node_processes(tmp_path, 3, ["--tls-client-auth", "--partitions", "8"])
     for node in nodes:
         node.certificates = created
-        node.release = RELEASE_0_9
+        node.release = RELEASE_0_12
     with running_nodes(nodes):
         for upgraded in nodes[:2]:
             assert upgraded.terminate() == 0

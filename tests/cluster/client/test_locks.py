@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 from support.nodes import NodeProcess, wait_until
-from support.releases import RELEASE_0_9
+from support.releases import RELEASE_0_12
 
 from ringhold import AsyncClient, Client
 from ringhold.api.client._async import recipes as async_recipes
@@ -147,10 +147,10 @@ def test_the_lock_of_the_earlier_release_is_excluded(client: Client, shared_one:
     """No holder overwrites what another has appended, and the tokens of both releases grow."""
     client.set("mixed tokens", "")
     program = TURNS.replace("sys.argv[1]", repr(shared_one.grpc))
-    RELEASE_0_9.unpack()
+    RELEASE_0_12.unpack()
     with ThreadPoolExecutor(2) as threads:
         ours = [threads.submit(exec, program, {}) for _ in range(2)]
-        earlier = RELEASE_0_9.python("-c", program)
+        earlier = RELEASE_0_12.python("-c", program)
         client.increment("mixed started")  # ours end even if it has failed
     assert (earlier.returncode, [each.result() for each in ours]) == (0, [None, None]), earlier.stderr
     tokens = list(map(int, client.get("mixed tokens").value.split()))

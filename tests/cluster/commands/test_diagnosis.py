@@ -14,7 +14,7 @@ from secrets import token_hex
 import pytest
 from support.command_line import RunCommand, runner_for
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
-from support.releases import RELEASE_0_11
+from support.releases import RELEASE_0_12
 from support.span_receiver import SpanReceiver, span_receiver
 from support.terminal import on_terminal
 
@@ -39,8 +39,8 @@ def receiver() -> Iterator[SpanReceiver]:
 def nodes(receiver: SpanReceiver, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
     """For node-2 and node-3 every request is slow and traced. The last test stops node-3."""
     old, *new = processes = node_processes(tmp_path_factory.mktemp("mixed"), 3, ["--partitions", "8"])
-    RELEASE_0_11.unpack()
-    old.release = RELEASE_0_11
+    RELEASE_0_12.unpack()
+    old.release = RELEASE_0_12
     for node in new:
         node.arguments = [*node.arguments, "--slow-request-ms", "0.001"]
         node.environment = {

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache, partial
 from itertools import combinations_with_replacement
 from pathlib import Path
@@ -30,7 +31,7 @@ from support.lost_disks import (
     stop,
 )
 from support.nodes import NodeProcess, run_ringhold, running_nodes, wait_until
-from support.releases import RELEASE_0_10, Release
+from support.releases import RELEASE_0_10, RELEASE_0_12, Release
 from support.sample_records import start_and_wait
 
 from ringhold import Client
@@ -212,8 +213,11 @@ def test_set_rf_cures_a_recovery_by_an_earlier_release(history_of: Histories, tm
     """Its plan has left every partition with one replica, although all three nodes survive."""
     nodes = history_of(Shape(founder=RELEASE_0_10)).after_disaster(tmp_path, (INTACT, EMPTY, EMPTY))
     with operating(nodes, USUAL) as operator:
-        start_and_wait(nodes)
-        stop(nodes)
+        earlier = [replace(node, release=RELEASE_0_10) for node in nodes]
+        try:
+            start_and_wait(earlier)
+        finally:
+            stop(earlier)
         directories = [f"--data-dir={node.data_dir}" for node in nodes]
         assert RELEASE_0_10.python("-m", "ringhold", "recover", "--unsafe", "--yes", *directories).returncode == 0
         start_and_wait(nodes)
@@ -224,7 +228,7 @@ def test_set_rf_cures_a_recovery_by_an_earlier_release(history_of: Histories, tm
 
 
 @pytest.mark.ci_variants("present")
-@pytest.mark.parametrize("release", [None, RELEASE_0_10], ids=["present", "0.10.0"])
+@pytest.mark.parametrize("release", [None, RELEASE_0_12], ids=["present", "0.12.0"])
 def test_a_copy_without_its_engine_stops_unless_its_original_has(
     history_of: Histories, tmp_path: Path, release: Release | None
 ) -> None:

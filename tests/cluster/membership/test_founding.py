@@ -14,11 +14,8 @@ from functools import cache, partial
 from pathlib import Path
 
 import pytest
-from simulation.checkers.history import History
-from support.load import PAUSE_S, running_load
 from support.lost_disks import NO_BALLAST, stop
 from support.nodes import (
-    READY_TIMEOUT_S,
     NodeProcess,
     metrics_of,
     node_processes,
@@ -27,7 +24,7 @@ from support.nodes import (
     wait_until,
 )
 from support.ports import are_free, free_ports
-from support.releases import RELEASE_0_11
+from support.releases import RELEASE_0_12
 
 from ringhold import ChangeRefused, Client, RingholdError
 
@@ -41,7 +38,6 @@ FIRST_STARTS = {
     "processes": "--processes 2",
     "own_processes": "--processes 2 --seeds {http},{second_http} --bootstrap-expect 1",
     "local_directory": "",
-    "last_release": "",
 }
 ADVICE = re.compile(r"with (--seeds \S+) \(or RINGHOLD_SEEDS\), and without --bootstrap-expect")
 
@@ -103,49 +99,26 @@ def grow(folder: Path, first_start: str) -> GrownCluster:
     first = machine(folder, "a", ports[0], *flags.split())
     others = [machine(folder, name, port, "--seeds", first.http) for name, port in zip("bc", ports[1:], strict=True)]
     nodes, processes = [first, *others], 2 if "--processes" in flags else 1
-    for node in nodes:
-        node.release = RELEASE_0_11 if first_start == "last_release" else None
     if first_start == "local_directory":
         Client.local(first.data_dir).close()
     with running_nodes([first]), Client(first.grpc, timeout=60) as client:
         client.set("balance", "100")
-        if first.release is None:
-            wait_for_members(client, processes)
-            assert re.search(r"^ringhold_partitions_under_replicated\S* 0(\.0)?$", metrics_of(first), re.MULTILINE)
+        wait_for_members(client, processes)
+        assert re.search(r"^ringhold_partitions_under_replicated\S* 0(\.0)?$", metrics_of(first), re.MULTILINE)
         stop([first], signal.SIGINT)
     shutil.copytree(first.data_dir, folder / "alone", ignore=NO_BALLAST)
     with started(*nodes), Client([node.grpc for node in nodes], timeout=60) as client:
-        if first.release is None:
-            for node in nodes:
-                wait_for_log(node, "a admits no other nodes")
-            assert len(client.admin.topology().nodes) == processes
-            stop([first], signal.SIGINT)
-            follow_advice(first, first.output)
-            first.start()
+        for node in nodes:
+            wait_for_log(node, "a admits no other nodes")
+        assert len(client.admin.topology().nodes) == processes
+        stop([first], signal.SIGINT)
+        follow_advice(first, first.output)
+        first.start()
         wait_for_members(client, processes + 2)
         assert client.admin.status().effective_replication_factor == 3
         client.set("balance", "200")
-        if first.release is not None:
-            roll_to_this_release(nodes, client)
         stop(nodes, signal.SIGINT)
     return GrownCluster(folder, nodes)
-
-
-def roll_to_this_release(nodes: Sequence[NodeProcess], client: Client) -> None:
-    """No call fails, although the node without seeds first refuses to start, and says what it needs."""
-    with running_load([node.grpc for node in nodes], History(), seed=0, pause_s=4 * PAUSE_S) as load:
-        for node in nodes:
-            assert node.terminate() == 0
-            node.release = None
-            if "--seeds" not in node.arguments:
-                node.start()
-                assert node.wait() == 1
-                follow_advice(node, node.output.splitlines()[-1])
-            load.wait_for(10, READY_TIMEOUT_S)
-            node.start()
-            node.wait_until_ready()
-            wait_for_members(client, len(nodes))
-    assert not load.failures
 
 
 @pytest.fixture(scope="module")
@@ -330,7 +303,7 @@ def test_members_may_have_only_the_first_as_their_seed(tmp_path: Path) -> None:
     """An earlier release has founded their cluster with these settings."""
     nodes = founders_with_one_seed(tmp_path)
     for node in nodes:
-        node.release = RELEASE_0_11
+        node.release = RELEASE_0_12
     with running_nodes(nodes), Client(nodes[0].grpc, timeout=60) as client:
         client.set("key", "value")
         assert nodes[0].terminate() == 0

@@ -1,4 +1,4 @@
-"""One cluster from the manifests, which begins as release 0.9.0, under rollouts and evictions."""
+"""One cluster from the manifests, which begins as release 0.12.0, under rollouts and evictions."""
 
 import os
 from contextlib import closing
@@ -9,7 +9,7 @@ from external.kubernetes.images import build_image, check_out
 from external.kubernetes.manual import upgrade_runbook
 from external.kubernetes.namespace import is_ready
 from external.kubernetes.places import REPOSITORY
-from support.releases import RELEASE_0_9
+from support.releases import RELEASE_0_12
 
 from ringhold.ring.topology import FEATURE_LEVEL
 
@@ -24,11 +24,11 @@ ROLLOUT_CALL_S_MAX = 3
 
 @pytest.fixture(scope="module")
 def store(new_namespace):
-    store, release = new_namespace("disruptions"), check_out(RELEASE_0_9.commit)
+    store, release = new_namespace("disruptions"), check_out(RELEASE_0_12.commit)
     build_image(release)
     store.use_manifests_of(release)
     store.create_cluster_secret()
-    store.shell("kubectl apply -k manifests/base")
+    store.shell("kubectl apply -k manifests/overlays/open")
     store.wait_for_nodes(3)
     store.use_manifests_of(REPOSITORY)
     return store
@@ -39,8 +39,8 @@ def slow_calls(callers):
 
 
 def test_upgrade_from_an_earlier_release(store, image):
-    """The runbook takes the image and the manifests of 0.9.0 to ours, and raises the feature level."""
-    assert store.versions_and_level()[0] == {"0.9.0"}
+    """The runbook takes the image and the manifests of 0.12.0 to ours, and raises the feature level."""
+    assert store.versions_and_level()[0] == {"0.12.0"}
     with store.writing():
         store.shell(upgrade_runbook("Kustomize"), OVERLAY="manifests/overlays/open")
         store.wait_for_nodes(3)

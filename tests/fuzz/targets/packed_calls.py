@@ -38,7 +38,6 @@ async def check(data: bytes) -> None:
         node = cluster.nodes["a"]
         peers.exchange.start(node.service, node.leader_side.service)
         session = peers.connect()
-        peers.exchange.frame_received(session, Frame(accepts_packed=True))
         own_reads = [peers.read(b"k") for _ in range(PENDING_READS)]
         own_write = peers.propose(b"w")
         await run_ready_tasks()

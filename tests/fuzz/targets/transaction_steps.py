@@ -53,7 +53,12 @@ def operation(choices: Choices) -> bytes:
         operations.encode_operation(operations.CHECK, key, condition=condition),
         operations.encode_operation(operations.COMPARE_NUMBER, key, bytes([number % 8]) + b"7"),
         operations.encode_patch(key, b"\x01" + bytes(4) + b"{}"),
-        operations.encode_index_record(key, number % 4, 1, encode_derived([("u", b"x")])),
+        operations.encode_operation(  # only old logs have it
+            operations.INDEX_RECORD,
+            key,
+            (1).to_bytes(operations.NUMBER_BYTES) + encode_derived([("u", b"x")]),
+            operations.Condition(operations.ConditionKind.VERSION, number % 4),
+        ),
         None,
     )
     return choices.pick(made) or commands.operation(choices)

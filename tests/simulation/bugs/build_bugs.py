@@ -11,7 +11,6 @@ from ringhold.node.control.indexes.bulk_claims import BulkClaims
 from ringhold.node.requests.transactions import claiming_writes, claims
 from ringhold.node.state.statemachine import claims as stored_claims
 from ringhold.node.state.statemachine import declared_indexes
-from ringhold.node.state.statemachine.catalog import BUILDING
 from ringhold.node.state.statemachine.claims import StoredClaims
 from ringhold.node.state.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.state.statemachine.locks import Locks
@@ -120,13 +119,6 @@ def uncommitted_probes_trusted() -> Iterator[None]:
 
 
 @contextmanager
-def retry_forgets_second_pass() -> Iterator[None]:
-    """A build that begins again takes the entries of the failed one for claimed."""
-    with patched(method(DeclaredIndexes._begin_again), lambda _: lambda self, failed, it: self._begin(it, BUILDING)):
-        yield
-
-
-@contextmanager
 def step_of_other_pass_applies() -> Iterator[None]:
     """A late step of the first pass moves the position of the second."""
 
@@ -158,7 +150,6 @@ BUILD_BUGS = {
     fifth_holder_forgotten: (build_scripts.many_holders_crowd_a_claim, "has forgotten"),
     entries_read_in_a_pause: (build_scripts.entries_are_read_in_a_pause, "both have"),
     uncommitted_probes_trusted: (build_scripts.transaction_of_the_build_is_rejected, "without its claim"),
-    retry_forgets_second_pass: (build_scripts.leaders_of_a_retry_have_not_learned_the_level, "both have|without its"),
     step_of_other_pass_applies: (build_scripts.first_step_arrives_again_in_the_second_pass, "both have|without its"),
     step_of_earlier_build_applies: (build_scripts.step_of_a_failed_build_arrives_in_the_next_one, "both have"),
 }

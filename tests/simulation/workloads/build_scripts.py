@@ -224,16 +224,6 @@ async def transaction_of_the_build_is_rejected(run: MixedRun) -> None:
     await race.end(fails=False)
 
 
-async def leaders_of_a_retry_have_not_learned_the_level(run: MixedRun) -> None:
-    """They take claims with each step, but only for the entries that the failed build has not left."""
-    race = await Race.begin(run, A, B)
-    await race.create()
-    await race.end(fails=True)
-    race.wrap(lambda node: node.indexes.builder, "_may_claim_in_bulk", lambda _: False)
-    await race.create()
-    await race.end(fails=True)
-
-
 async def first_step_arrives_again_in_the_second_pass(run: MixedRun) -> None:
     """Without a prefix, both passes begin at the empty position."""
     race = await Race.begin(run, A, B)

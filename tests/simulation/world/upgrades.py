@@ -13,8 +13,6 @@ import random
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
-from msgspec import UNSET
-
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
@@ -25,7 +23,6 @@ from ringhold.node.state.statemachine.operations import (
     CONDITIONAL,
     FIT_HISTORY,
     LEADER_KINDS,
-    LIMIT_HISTORY,
     parse_command,
 )
 from ringhold.node.state.statemachine.topology import decode_change
@@ -147,14 +144,10 @@ class MixedReleases:
 def needed_level(group: int, command: bytes) -> int:
     """The lowest feature level at which a command may be logged. It is stated here apart from the product's tables."""
     if group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS:
-        change = decode_change(command)
-        return 9 if change.history is not UNSET else change.feature_level or OLD_LEVEL
+        return decode_change(command).feature_level or OLD_LEVEL
     if command.startswith(INDEX_COMMAND):
-        parsed = parse_index_command(command)
-        if parsed.step.defers_claims or parsed.WhichOneof("kind") in ("free_claims", "claim_step"):
-            return 9
-        return OLD_LEVEL
-    levels = {LIMIT_HISTORY: 9, FIT_HISTORY: 10}
+        return 10 if parse_index_command(command).tracks_scalars else OLD_LEVEL
+    levels = {FIT_HISTORY: 10}
     kinds = [kind & ~CONDITIONAL for kind, _, _ in parse_command(command).operations]
     return max((levels.get(kind, OLD_LEVEL) for kind in kinds), default=OLD_LEVEL)
 

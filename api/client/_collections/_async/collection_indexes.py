@@ -16,7 +16,7 @@ from ringhold.api.errors import (
 )
 from ringhold.core.language.arguments import Duration, check_bool, check_index_name, check_str
 from ringhold.ring.access import Right, permissions_of
-from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL, TOKEN_ENVELOPES_LEVEL
+from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
 
 from ..._async import timers
 from ..._async.paging import PAUSE_S_MAX, PAUSES_S, index_listing
@@ -232,19 +232,6 @@ class AsyncCollectionIndexes:
     def may_have_earlier_clients(self) -> bool:
         """Whether the upgrade from 0.12.0 has not been completed by raising the feature level."""
         return self._sender.feature_level() < TOKEN_ENVELOPES_LEVEL
-
-    def needs_confirmation(self, chosen: PlannedSelection) -> bool:
-        """Whether the translation assumes indexes, and some node may not check that they exist."""
-        return bool(chosen.assumed_indexes) and self._sender.core.routing.feature_level < ASSUMED_INDEXES_LEVEL
-
-    async def confirm(self, chosen: PlannedSelection, timeout: Duration | None) -> bool:
-        """Whether a new listing shows that the assumed indexes still exist. An id is never used again."""
-        try:
-            await self.with_present(chosen, timeout)
-        except TRANSIENT_ERRORS:  # the caller goes on without assuming them
-            return False
-        lasting = {each.id for each in self._sender.recent_indexes.indexes if each.state != "DROPPING"}
-        return lasting.issuperset(chosen.assumed_indexes)
 
     async def times_of_order(
         self, selection: PlannedSelection, page: Sequence[Match[Record]], read_by: Hashable, timeout: Duration | None

@@ -491,27 +491,19 @@ async def run_planned(
     Unless the `first` is given, it suits the recently listed indexes. Those may have changed, so the next suits a new
     listing. A rejected page token may be of 0.12.0, or belong to the model's own indexes. Last comes
     what a view can do only by scanning.
-
-    Where the nodes may not check the assumed indexes, a read counts only if a listing after it still has them. A call
-    that `writes` can't be taken back, so it assumes none unless the nodes can't serve it otherwise.
     """
     await indexes.before_query(timeout, writes=writes)
     chosen = first or (await indexes.with_recent(selection, timeout) if selection.depends_on_indexes else selection)
     if first is None and chosen.index_use.adds_shard_key and indexes.may_have_earlier_clients():
         chosen = indexes.for_earlier_token(selection)  # so that they can continue its pages
-    if writes and indexes.needs_confirmation(chosen):
-        chosen = selection
     refused: set[Hashable] = set()
     may_scan = True
     while True:
-        is_final = writes or not indexes.needs_confirmation(chosen)
         try:
             result = await call(chosen)
             if first is None:  # between pages, any write that moves an entry may hide its record
                 await indexes.repeat_probes(chosen, timeout, writes=writes)
-            if is_final or await indexes.confirm(chosen, timeout):
-                return result
-            chosen = selection
+            return result
         except InvalidRequest as error:
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                 raise

@@ -51,7 +51,7 @@ from ...router.outcomes import applied_outcome
 from ...router.records import fill_record, header_of, unreadable
 from ...transactions.plans import group_of_key
 from ..mutations import checked_ttl, refusal_of, requested_edits
-from ..patch_names import check_accepted_before, names_refusal
+from ..patch_names import check_patch_names
 from ..submitter import Submitter
 from .first_notes import ROUNDS_MAX, Note, Notes, RecordChoice, has_lost
 from .key_pages import KeyPages
@@ -246,10 +246,7 @@ class FirstPatches:
     ) -> PatchFirstResponse:
         """Serve one call. Raises the errors of a query and of a patch."""
         call = await self._checked(request, topology, deadline, user)
-        if (refusal := await names_refusal([request.edits])) is not None:
-            given = Command(request.request_id, request.anchor, owner=call.owner)
-            home = group_of_key(call.home_key, topology.partitions)
-            await check_accepted_before(refusal, self._router, home, given, deadline)
+        await check_patch_names([request.edits])
         if self._router.proposals.is_any_disk_full:
             await self._check_disks(call)
         identity = await self._identity(call)

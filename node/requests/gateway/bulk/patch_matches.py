@@ -32,7 +32,7 @@ from ...query.planning.criteria_planning import asked_groups, check_criteria
 from ...query.planning.planner import Planner
 from ...router.outcomes import applied_outcome, read_outcome
 from ..mutations import checked_ttl, refusal_of, requested_edits
-from ..patch_names import names_refusal
+from ..patch_names import check_patch_names
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
@@ -67,8 +67,8 @@ class MatchPatches:
         check_criteria(criteria, limits)
         recheck, checksum = self._identified(request, topology, user)
         # The first page changes nothing, and a run that any gateway has accepted must be able to end.
-        if not request.page_token and (refusal := await names_refusal([request.edits])):
-            raise refusal
+        if not request.page_token:
+            await check_patch_names([request.edits])
         response = queries_pb2.PatchMatchesResponse()
         position = turn = None
         if request.page_token:

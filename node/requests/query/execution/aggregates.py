@@ -18,10 +18,9 @@ from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire import page_token
 from ringhold.core.wire.positions import token_of
 from ringhold.node.base.runtime.slices import with_pauses
-from ringhold.node.state.statemachine.levels import check_filter_enabled, not_enabled
+from ringhold.node.state.statemachine.levels import check_filter_enabled
 from ringhold.node.state.statemachine.query_spec import AggregateSpec
 from ringhold.ring.access import Permissions, Right
-from ringhold.ring.feature_levels import CLOCK_PERIODS_LEVEL
 from ringhold.ring.topology import Topology
 
 from ..large_queries import QueryWeight
@@ -84,8 +83,6 @@ class Aggregates:
             raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)
         encoded = request.aggregation.SerializeToString()
         aggregation = decode_aggregation(encoded)
-        if aggregation.has_clock_period and topology.feature_level < CLOCK_PERIODS_LEVEL:
-            raise not_enabled(CLOCK_PERIODS_LEVEL, topology.effective_level)
         check_filter_enabled(aggregation.refuse_if, topology)
         wanted = parse_filter(criteria.filter or "{}")
         identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]

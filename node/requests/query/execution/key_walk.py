@@ -64,7 +64,7 @@ class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
 
 
 class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
-    """A walk's position in a token of DeleteMatches. Gateways of 0.11.0 read and write this layout.
+    """A walk's position in a token of DeleteMatches. Gateways of 0.12.0 read and write this layout.
 
     They omit `walk` at the start of a sweep, which `done` and `span` then describe. `prefix` and `last_key` are unused.
     """

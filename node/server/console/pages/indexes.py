@@ -35,9 +35,7 @@ CONDITIONS_MAX = 32
 
 async def declared_indexes(visit: Visit) -> Sequence[indexes_pb2.DeclaredIndex]:
     """The declared indexes that the user may see."""
-    answer: indexes_pb2.ListDefinitionsResponse = await visit.run(
-        indexes_pb2.ListDefinitionsRequest(reads_filters=True)
-    )
+    answer: indexes_pb2.ListDefinitionsResponse = await visit.run(indexes_pb2.ListDefinitionsRequest())
     return answer.indexes
 
 
@@ -106,7 +104,7 @@ async def find(visit: Visit) -> RenderedPage:
 
 
 async def list_indexes(visit: Visit) -> RenderedPage:
-    answer = await visit.run(indexes_pb2.ListDefinitionsRequest(reads_filters=True))
+    answer = await visit.run(indexes_pb2.ListDefinitionsRequest())
     return page(
         "indexes",
         indexes=list(map(declared_index_of, answer.indexes)),

@@ -13,7 +13,7 @@ from ringhold.api.backup import BackupKey
 from ringhold.api.client._transport.contexts import ConnectionSettings, read_contexts
 from ringhold.api.views.errors import CommandFailed
 from ringhold.core.host.files import read_pem
-from ringhold.gossip.cluster_secrets import ClusterSecrets, is_proof, prove
+from ringhold.gossip.cluster_secrets import ClusterSecrets, prove
 from ringhold.node.cli.settings import make_config, settings_in_file
 from ringhold.node.server.access.token_cipher import decrypt_token, encrypt_token
 from ringhold.node.state.datadir.cluster_secret import read_cluster_secrets
@@ -111,10 +111,8 @@ def test_a_secret_is_the_same_secret(saved: Saved) -> None:
 
 
 @pytest.mark.parametrize("line", [BOM_UTF8 + SECRET.encode(), b"\xff\xfe" + b"\xd8" * 63])
-def test_the_secret_that_the_last_release_sends_is_accepted(line: bytes, tmp_path: Path) -> None:
-    """Its nodes send all bytes of a line, and accept them without the mark."""
-    (path := tmp_path / "secret").write_bytes(line)
+def test_a_secret_has_all_bytes_of_its_line_except_for_a_mark(line: bytes, tmp_path: Path) -> None:
+    """A file that was joined from two has a mark in a later line."""
+    (path := tmp_path / "secret").write_bytes(line + b"\n" + line)
     path.chmod(0o600)
-    upgraded = ClusterSecrets(read_cluster_secrets(path))
-    assert is_proof(prove(upgraded.first, b"hello"), line.removeprefix(BOM_UTF8), b"hello")
-    assert upgraded.find(prove(line, b"hello"), b"hello") == line
+    assert read_cluster_secrets(path) == [line.removeprefix(BOM_UTF8)] * 2

@@ -206,14 +206,6 @@ def test_an_empty_string_has_no_word_boundary(text):
     assert holds(pattern, "") == bool(pattern.search(""))
 
 
-def test_a_client_of_0_11_can_exclude_the_empty_string():
-    """Its marker is not part of what a page token is bound to, so the upgraded client continues its pages."""
-    current = filter_text({"a": re.compile(r"\B")})
-    old = parse_filter(current.replace("(?#python)", "(?#python)(?#not-empty)"))
-    assert [old.matches(json.dumps({"a": each}).encode()) for each in ("", "a", "ab")] == [False, False, True]
-    assert old.identity == parse_filter(current).identity
-
-
 def test_a_collection_neither_fetches_other_strings_nor_backtracks():
     wanted = ModelFilter(model=Note, given={"a": re.compile("(?i)(é+)+ü")})
     record = SimpleNamespace(key=b"k", value=json.dumps({"a": "é" * 100}).encode())

@@ -353,24 +353,6 @@ async def test_a_query_that_was_stopped_has_the_same_result(nodes, query, monkey
 
 
 @virtual_time
-async def test_leaders_of_an_earlier_release_neither_stop_nor_fail_a_query(monkeypatch):
-    """They ignore the budget. Likewise a leader never stops the read of a gateway that sends none."""
-
-    def drop_budget(_source, _target, request):
-        if request.HasField("query"):
-            request.query.ClearField("small_slices")
-            request.query.ClearField("joint_slices_max")
-            request.query.ClearField("began_at")
-
-    async with shop_of("abc", monkeypatch) as shop:
-        expected = (await shop.call(*sort(99))).records
-        shop.cluster.request_faults = drop_budget
-        monkeypatch.setattr(large_reads, "LARGE_READS_MAX", 0)
-        responses = await asyncio.gather(*(shop.call(*sort(number)) for number in range(6)))
-        assert [each.records for each in responses] == [expected] * 6
-
-
-@virtual_time
 async def test_an_attempt_that_may_not_be_stopped_outlives_the_sort_that_it_has_joined(monkeypatch):
     """Its gateway would take the reply of a stopped read for an empty result."""
     async with shop_of("a", monkeypatch) as shop:

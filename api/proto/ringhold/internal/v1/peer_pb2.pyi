@@ -259,7 +259,7 @@ class RaftMessage(_message.Message):
     def __init__(self, kind: _Optional[_Union[RaftKind, str]] = ..., group: _Optional[int] = ..., term: _Optional[int] = ..., source_replica: _Optional[int] = ..., target_replica: _Optional[int] = ..., index: _Optional[int] = ..., log_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., rejected: bool = ..., hint: _Optional[int] = ..., support_epoch: _Optional[int] = ..., round: _Optional[int] = ..., transfer: bool = ..., replicated_index: _Optional[int] = ..., without_lease: bool = ..., commit_only: bool = ..., needs_snapshot: bool = ..., loss_generation: _Optional[int] = ..., last_index: _Optional[int] = ..., clock_reading: _Optional[bytes] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start", "prefers_websocket", "feature_level_min")
+    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start", "feature_level_min")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -269,7 +269,6 @@ class Hello(_message.Message):
     OPENED_BATCH_FIELD_NUMBER: _ClassVar[int]
     REPORTED_POSITION_FIELD_NUMBER: _ClassVar[int]
     EARLIER_START_FIELD_NUMBER: _ClassVar[int]
-    PREFERS_WEBSOCKET_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_MIN_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node_id: str
@@ -280,9 +279,8 @@ class Hello(_message.Message):
     opened_batch: int
     reported_position: ReportedPosition
     earlier_start: EarlierStart
-    prefers_websocket: bool
     feature_level_min: int
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ..., earlier_start: _Optional[_Union[EarlierStart, _Mapping]] = ..., prefers_websocket: bool = ..., feature_level_min: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ..., earlier_start: _Optional[_Union[EarlierStart, _Mapping]] = ..., feature_level_min: _Optional[int] = ...) -> None: ...
 
 class EarlierStart(_message.Message):
     __slots__ = ("generation", "nonce", "last_batch")
@@ -309,12 +307,11 @@ class ReportedPosition(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
-    __slots__ = ("group", "replica_id", "transfer_id", "after_checksum", "accepts_changes", "is_release", "is_repair_only", "table_engine")
+    __slots__ = ("group", "replica_id", "transfer_id", "after_checksum", "is_release", "is_repair_only", "table_engine")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     TRANSFER_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
-    ACCEPTS_CHANGES_FIELD_NUMBER: _ClassVar[int]
     IS_RELEASE_FIELD_NUMBER: _ClassVar[int]
     IS_REPAIR_ONLY_FIELD_NUMBER: _ClassVar[int]
     TABLE_ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -322,11 +319,10 @@ class SnapshotRequest(_message.Message):
     replica_id: int
     transfer_id: int
     after_checksum: int
-    accepts_changes: bool
     is_release: bool
     is_repair_only: bool
     table_engine: str
-    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., transfer_id: _Optional[int] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ..., table_engine: _Optional[str] = ...) -> None: ...
+    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., transfer_id: _Optional[int] = ..., after_checksum: _Optional[int] = ..., is_release: bool = ..., is_repair_only: bool = ..., table_engine: _Optional[str] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
     __slots__ = ("transfer_id", "state", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "table_part", "file_share")
@@ -872,7 +868,7 @@ class GroupCount(_message.Message):
     def __init__(self, group: _Optional[int] = ..., pairs: _Optional[int] = ..., last: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexCount, _Mapping]]] = ..., values: _Optional[_Iterable[bytes]] = ..., value_counts: _Optional[_Iterable[int]] = ..., mark: _Optional[bytes] = ...) -> None: ...
 
 class QueryReply(_message.Message):
-    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches", "sorts_arrays_by_entries", "next_in_time", "slices", "is_stopped", "shortcuts", "examined_besides")
+    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches", "next_in_time", "slices", "is_stopped", "shortcuts", "examined_besides")
     class ShortcutsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -897,7 +893,6 @@ class QueryReply(_message.Message):
     ABSENT_SORT_FIELDS_FIELD_NUMBER: _ClassVar[int]
     IS_SORTING_FIELD_NUMBER: _ClassVar[int]
     INDEX_HAS_ALL_MATCHES_FIELD_NUMBER: _ClassVar[int]
-    SORTS_ARRAYS_BY_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     NEXT_IN_TIME_FIELD_NUMBER: _ClassVar[int]
     SLICES_FIELD_NUMBER: _ClassVar[int]
     IS_STOPPED_FIELD_NUMBER: _ClassVar[int]
@@ -920,13 +915,12 @@ class QueryReply(_message.Message):
     absent_sort_fields: int
     is_sorting: bool
     index_has_all_matches: bool
-    sorts_arrays_by_entries: bool
     next_in_time: _containers.RepeatedScalarFieldContainer[bytes]
     slices: int
     is_stopped: bool
     shortcuts: _containers.ScalarMap[str, int]
     examined_besides: int
-    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ..., next_in_time: _Optional[_Iterable[bytes]] = ..., slices: _Optional[int] = ..., is_stopped: bool = ..., shortcuts: _Optional[_Mapping[str, int]] = ..., examined_besides: _Optional[int] = ...) -> None: ...
+    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., next_in_time: _Optional[_Iterable[bytes]] = ..., slices: _Optional[int] = ..., is_stopped: bool = ..., shortcuts: _Optional[_Mapping[str, int]] = ..., examined_besides: _Optional[int] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ("groups", "after", "wait")
@@ -1098,16 +1092,14 @@ class ReleaseRequest(_message.Message):
     def __init__(self, instant: _Optional[bytes] = ..., groups: _Optional[_Iterable[int]] = ..., number: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., begins_journal: bool = ..., kept_from: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ReleaseReply(_message.Message):
-    __slots__ = ("part", "definition_ids", "ready_ids", "has_ready_ids")
+    __slots__ = ("part", "definition_ids", "ready_ids")
     PART_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_IDS_FIELD_NUMBER: _ClassVar[int]
     READY_IDS_FIELD_NUMBER: _ClassVar[int]
-    HAS_READY_IDS_FIELD_NUMBER: _ClassVar[int]
     part: bytes
     definition_ids: _containers.RepeatedScalarFieldContainer[int]
     ready_ids: _containers.RepeatedScalarFieldContainer[int]
-    has_ready_ids: bool
-    def __init__(self, part: _Optional[bytes] = ..., definition_ids: _Optional[_Iterable[int]] = ..., ready_ids: _Optional[_Iterable[int]] = ..., has_ready_ids: bool = ...) -> None: ...
+    def __init__(self, part: _Optional[bytes] = ..., definition_ids: _Optional[_Iterable[int]] = ..., ready_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class BackupRequest(_message.Message):
     __slots__ = ("group", "instant", "command", "wants_whole_point_ms")

@@ -40,11 +40,9 @@ def outcome_of(encoded):
 
 
 def connect(peers: Peers, leader: Leader | None = None) -> RequestSession:
-    """A session with a peer that accepts packed calls. This node answers them with a `Leader`."""
+    """A session with a peer. This node answers its packed calls with a `Leader`."""
     peers.exchange.start(peers.server, leader or Leader())
-    session = peers.connect()
-    peers.exchange.frame_received(session, Frame(accepts_packed=True))
-    return session
+    return peers.connect()
 
 
 async def loop_back(peers: Peers, session: RequestSession) -> None:
@@ -113,22 +111,6 @@ async def test_each_read_has_its_own_timeout() -> None:
         await run_ready_tasks()
         assert [key for frame in session.sent for key in frame.reads.keys] == [b"a", b"b", b"c"]
         blocked.cancel()
-
-
-@virtual_time
-async def test_a_peer_of_an_earlier_release_gets_a_request_for_each_call() -> None:
-    """What a peer accepts holds only for one session, because it can be downgraded."""
-    async with running_peers() as peers:
-        connect(peers)
-        session = peers.connect()
-        peers.answer(session)
-        read, write = peers.read(b"a"), peers.propose(b"w")
-        await run_ready_tasks()
-        assert [(each.read.keys, each.propose.commands) for each in session.requests] == [([b"a"], []), ([], [b"w"])]
-        assert not session.sent[0].HasField("reads")
-        assert not session.sent[0].HasField("commands")
-        read.cancel()
-        write.cancel()
 
 
 @virtual_time

@@ -1,7 +1,6 @@
 """Aggregates through REST and the gateway: exact, complete, and only of what the user may read."""
 
 import json
-from dataclasses import replace
 from hashlib import sha256
 
 import pytest
@@ -10,7 +9,7 @@ from support.rest import rest_node
 from support.small_cluster import REPLY_LOST, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold import Grant, Incomplete, InvalidRequest, Right, Role, Token, Unsupported, User
+from ringhold import Grant, Incomplete, InvalidRequest, Right, Role, Token, User
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
@@ -124,18 +123,3 @@ async def test_groups_count_against_the_memory_of_their_caller_but_one_aggregate
         assert (await node.ask("POST /v1/aggregate", body)).problem[1] == "OVERLOADED"
         release()
         assert node.is_idle
-
-
-@virtual_time
-async def test_hours_need_the_level_at_which_all_leaders_know_them():
-    async with small_cluster() as cluster:
-        await cluster.store(set_request("a/1", '{"at": "2026-01-31T12:34:56Z"}', None))
-        by_day, by_hour = counting(), counting()
-        by_day.aggregation.group_by.append("at:day")
-        by_hour.aggregation.group_by.append("at:hour")
-        cluster.topology = replace(cluster.topology, feature_level=8)
-        assert await count(cluster, by_day) == 1
-        with pytest.raises(Unsupported, match="needs feature level 9"):
-            await count(cluster, by_hour)
-        cluster.topology = replace(cluster.topology, feature_level=9)
-        assert await count(cluster, by_hour) == 1

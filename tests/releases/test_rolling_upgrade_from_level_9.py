@@ -1,4 +1,4 @@
-"""The rolling upgrades from 0.9.0 to 0.11.0, while all clients repeat applied writes with their IDs (P3, P14)."""
+"""The rolling upgrade from 0.12.0, while all clients repeat applied writes with their IDs (P3, P14)."""
 
 import pytest
 from releases.losing_gateways import losing_gateways
@@ -22,11 +22,9 @@ from ringhold import __version__
 
 pytestmark = pytest.mark.long
 
-LEVEL = 8
+LEVEL = 9
 
-each_version = pytest.mark.parametrize(
-    "version", [*(pytest.param(each, marks=pytest.mark.exhaustive) for each in ("0.9.0", "0.10.0")), "0.11.0"]
-)
+each_version = pytest.mark.parametrize("version", ROLLING_RELEASES)
 
 
 def upgrade_with_a_rollback(cluster):
