@@ -1,4 +1,4 @@
-"""Stops an upgrade that would cut off the clients of an open cluster. See docs/operate/upgrade.md.
+"""Stops an upgrade that would cut off the clients of an open cluster. See EARLIER_RELEASES.md.
 
 Releases without the setting `trust` let `insecure` admit everybody until there was a user. A node that silently stopped
 doing so would be ready, and a rollout would go on until no node served the applications.
@@ -24,7 +24,7 @@ def check_no_client_is_cut_off(config: NodeConfig, opened: OpenedDirectory) -> N
         raise StartupError(
             "this cluster has no users, and the release that last ran this node served anyone who could connect. This "
             "release would refuse those clients. To keep serving them, set RINGHOLD_TRUST=everyone. To serve only "
-            "this machine, set it to host, or to owner for only the node's Unix user. See docs/operate/upgrade.md, "
+            "this machine, set it to host, or to owner for only the node's Unix user. See EARLIER_RELEASES.md, "
             '"Upgrade a cluster without users"'
         )
     # It is written before the start itself, so it is durable whenever that is.

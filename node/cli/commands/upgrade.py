@@ -1,6 +1,6 @@
 """`upgrade`: converts the data directories of a stopped cluster from storage format 1.
 
-See docs/operate/upgrade.md.
+See EARLIER_RELEASES.md.
 """
 
 from pathlib import Path

@@ -294,7 +294,7 @@ def other_format_error(directory: Path, version: int) -> DataDirectoryError:
     if version == 1:
         return DataDirectoryError(
             f"the data directory {directory} has storage format 1: stop all nodes of the cluster, and convert "
-            "their directories with `ringhold upgrade DIR...` (docs/operate/upgrade.md)"
+            "their directories with `ringhold upgrade DIR...` (EARLIER_RELEASES.md)"
         )
     if version == UPGRADING_FORMAT:
         return DataDirectoryError(
