@@ -4,6 +4,10 @@ They are not part of the transaction; see docs/guide/transactions.md. A context 
 function, and clients pass their calls to the functions here. The transaction's own client may only read by key, and
 the run must not write what it knows only from such a read. A second client may do anything, but its writes are noted,
 so that a function which conflicts with them in every run fails instead of repeating them.
+
+Only proven conflicts count. Rejected writes and `touch` change nothing, and an `if_absent` write before the function
+reads its key is not repeated. A write that creates a new match of an index query is noticed one run later, and may be
+missed if the query has examined more than 1,000 records.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
