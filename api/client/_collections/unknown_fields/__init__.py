@@ -21,6 +21,15 @@ A newer version of an application has stored a cart, and an older one, whose `Li
 
 stored_digits.py keeps the digits that a load rounds. writes/moved_objects.py follows objects to other records.
 
+Some values are stored in another form than the model shows, and an edit treats them as follows:
+
+* A rounded number or time keeps its digits in every copy of its object. If the application rebuilds the value itself,
+  by parsing it again or with `deepcopy` of a time, it keeps them only in its old place. Moving it is refused.
+* A value that the model reads as a fallback stays while it is unchanged. An object without an origin is stored as it
+  was built.
+* Several keys of a dictionary may be read as one fallback key, under which the model shows the last of these items.
+  A change of that item is stored under the fallback key, beside the others. Its removal removes all of them.
+
 docs/guide/schema-migrations.md states the rule for users, and tests/model/known_edits.py tests it on generated edits.
 """
 

@@ -8,6 +8,9 @@ a replacement can be the very same data, so similarity never counts. A new objec
 3. has its ID; or
 4. equals it, in the same list or field.
 
+An ID that two objects of one list share does not count, and one that repeats between lists counts only within its list.
+Equal objects with different unknown fields match only while each stays in its position.
+
 Scalars, lists and dictionaries belong to the field that holds them. doubts.py judges the objects that remain.
 """
 
