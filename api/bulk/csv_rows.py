@@ -1,4 +1,8 @@
-"""Parses a CSV file into rows, whichever delimiter and quotes its writer has used."""
+"""Parses a CSV file into rows, whichever delimiter and quotes its writer has used.
+
+A cell in double quotes can contain delimiters and line ends, but two stray quotes look the same. If neither `--quotes`
+nor a header with quotes says which it is, a row that could be either is invalid, and its message names the option.
+"""
 
 import csv
 import re
