@@ -129,6 +129,46 @@ def test_tokens_pass_between_the_releases(release, tmp_path):
         assert (missed.kind.name, missed.key) == ("DELETE", b"watched")
 
 
+def selective_changes(prefix):
+    """The patch adds 1 to each record under the prefix. Then each delete finds a quarter of the records."""
+
+    def criteria(wanted):
+        return {"filter": json.dumps(wanted), "prefix": prefix, "allow_scan": True}
+
+    whole = {"whole_index": True, "key_prefix": prefix}
+    visit = {"kind": "EDIT_KIND_ADD", "path": "visits", "operand": b"1"}
+    return [
+        queries_pb2.PatchMatchesRequest(criteria=criteria({"n": {"$gte": 0}}), edits={"fields": [visit]}),
+        kv_pb2.DeleteMatchesRequest(query={"index": "by_kind", "equals": b"one"}, key_prefix=prefix),
+        queries_pb2.DeleteByCriteriaRequest(criteria=criteria({"n": {"$gte": 3 * RECORDS // 4}, "visits": 1})),
+        kv_pb2.DeleteRangeRequest(filtered={"prefix": prefix}, filter='{"kind": "two", "visits": 1}'),
+        kv_pb2.DeleteMatchesRequest(query={"index": "by_n", "filtered": {}, "filter": '{"visits": 1}'}, **whole),
+    ]
+
+
+def test_a_page_that_the_other_release_repeats_changes_its_records_once(tmp_path):
+    """The pattern says which release gets each page first. The other repeats it, and its token is not used."""
+    old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "8"])
+    old.environment = new.environment = LIMITS | {"RINGHOLD_LIMITS__PAGE_EXAMINED_MAX": "12"}
+    old.release = RELEASE_0_12
+    with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
+        client.create_index("by_n", fields=["n"])
+        client.create_index("by_kind", fields=["kind"])
+        kinds = ["one", "two", "three", "four"]
+        for prefix, pattern in {b"a/": [old, new], b"b/": [new, old], b"c/": [new, new, old]}.items():
+            values = [json.dumps({"n": n, "kind": kinds[4 * n // RECORDS], "visits": 0}) for n in range(RECORDS)]
+            client.batch([Set(b"%b%d" % (prefix, n), value) for n, value in enumerate(values)])
+            counts = []
+            for request in selective_changes(prefix):
+                gateways, token, count = cycle(pattern), None, 0
+                while token != b"":
+                    page = send(first := next(gateways), request, token or b"")
+                    assert send(new if first is old else old, request, token or b"").count == page.count
+                    token, count = page.next_page_token, count + page.count
+                counts.append(count)
+            assert counts == [RECORDS, *[RECORDS // 4] * 4]
+
+
 COLLECTION_OF_0_12 = """
 import datetime, sys, pydantic, ringhold
 

@@ -10,7 +10,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchMatchesRequest
-from ringhold.node.requests.gateway.bulk import delete_filtered, key_pages
+from ringhold.node.requests.gateway.bulk import bulk_change, key_pages
 from ringhold.node.requests.query.execution import key_walk
 from ringhold.ring.hashing import partition_of
 
@@ -24,7 +24,7 @@ FILTERS = {"equality": '{"a": 1}', "range": '{"a": {"$gte": 1}}', "scan": '{"b":
 def commands(monkeypatch):
     """The commands of each page that has some."""
     monkeypatch.setattr(key_pages, "KEYS_PER_PAGE_MAX", PAGE_KEYS)
-    for module in (key_walk, delete_filtered):
+    for module in (key_walk, bulk_change):
         monkeypatch.setattr(module, "PARTITIONS_PER_READ", 1)
     pages, commands_of = [], key_pages.commands_of
 

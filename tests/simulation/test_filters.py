@@ -16,7 +16,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.wire import page_token
 from ringhold.core.wire.filtered import set_filter, with_plain_match
-from ringhold.node.requests.gateway.bulk.delete_matches import PendingKeys
+from ringhold.node.requests.gateway.bulk.key_pages import PendingKeys
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long
@@ -148,7 +148,7 @@ async def test_a_token_fits_only_its_filter_and_deletes_only_in_its_range():
         checksum = token[1 : page_token.HEADER_BYTES]
         pending = msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=PendingKeys)
         pending.keys[0] = pending.keys[0][0], b"b/1"
-        request.page_token = pending.token(checksum)
+        request.page_token = page_token.encode(msgspec.msgpack.encode(pending), checksum)
         with pytest.raises(InvalidRequest, match="may not delete"):
             await send(request, soon(node))
         request.page_token = token

@@ -23,10 +23,11 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.wire import page_token
 from ringhold.node.control.indexes import build_pace, coordinator, permissions
 from ringhold.node.control.indexes.successors import successor_entry, switch_to
-from ringhold.node.requests.gateway.bulk import delete_matches, key_pages
+from ringhold.node.requests.gateway.bulk import key_pages
 from ringhold.node.requests.query.execution.key_walk import KeyWalk, WalkPosition
 from ringhold.node.requests.query.execution.pipeline_types import QuerySelection
 from ringhold.node.requests.query.leader import local_query
+from ringhold.node.requests.query.planning.planner import Planner
 from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.state.statemachine.catalog import load_catalog
 
@@ -189,7 +190,7 @@ async def test_page_tokens_end_if_later_rules_move_entries():
 
 @pytest.mark.parametrize(
     ("owner", "step"),
-    [(delete_matches.MatchDeletes, "delete_page"), (key_pages.KeyPages, "delete")],
+    [(Planner, "run_selection"), (key_pages.KeyPages, "results")],
     ids=["between pages", "before the commands"],
 )
 @virtual_time
@@ -218,7 +219,7 @@ async def test_a_deletion_that_meets_the_switch_deletes_and_counts_every_match(m
 
 
 @virtual_time
-async def test_the_scan_of_a_sweep_notices_the_switch():
+async def test_the_scan_of_a_walk_notices_the_switch():
     """It tests the entries in the rows, where those of the old index are gone."""
     async with cluster(1) as made:
         node = await indexed(made.node(0))

@@ -83,13 +83,13 @@ from ..usage.service import UsageCounts
 from ..watch.change_feed import ChangeFeed
 from ..watch.streams import Watches
 from .batches import BatchInProgress, check_batch
-from .bulk.delete_filtered import FilteredDeletes, scan_of
-from .bulk.delete_matches import MatchDeletes
+from .bulk.delete_filtered import delete_by_criteria, delete_filtered_range, scan_of
+from .bulk.delete_matches import delete_matches
 from .bulk.delete_range import RangeDeletes
 from .bulk.first_notes import Notes, note_in
 from .bulk.key_pages import KeyPages
 from .bulk.patch_first import FirstPatches
-from .bulk.patch_matches import MatchPatches
+from .bulk.patch_matches import patch_matches
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .patch_names import check_patch_names
 from .submitter import Submitter
@@ -475,26 +475,27 @@ class Gateway:
             count.page_token = request.page_token
             page = await self.scan(count, deadline)
             return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
-        deletes = self._range_deletes if filter_of(request, self._topology()) is None else self._filtered_deletes
-        return await self._borrowing(deletes.delete_page, request, deadline, user)
+        if filter_of(request, self._topology()) is None:
+            return await self._borrowing(self._range_deletes.delete_page, request, deadline, user)
+        return await self._borrowing(self._key_pages.serving(delete_filtered_range), request, deadline, user)
 
     async def delete_matches(
         self, request: kv_pb2.DeleteMatchesRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.DeleteMatchesResponse:
         """Delete one page of the records that a query finds, or count it. Raises as `get_by_index`."""
-        return await self._borrowing(self._match_deletes.delete_page, request, deadline, user)
+        return await self._borrowing(self._key_pages.serving(delete_matches), request, deadline, user)
 
     async def delete_by_criteria(
         self, request: queries_pb2.DeleteByCriteriaRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.DeleteByCriteriaResponse:
         """Delete one page of the records that match a filter. Raises as `query`."""
-        return await self._borrowing(self._filtered_deletes.by_criteria, request, deadline, user)
+        return await self._borrowing(self._key_pages.serving(delete_by_criteria), request, deadline, user)
 
     async def patch_matches(
         self, request: queries_pb2.PatchMatchesRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.PatchMatchesResponse:
         """Patch one page of the records that match a filter, or count it. Raises as `query`."""
-        return await self._borrowing(self._match_patches.patch_page, request, deadline, user)
+        return await self._borrowing(self._key_pages.serving(patch_matches), request, deadline, user)
 
     async def patch_first(
         self, request: queries_pb2.PatchFirstRequest, deadline: float, user: Permissions | None = None
@@ -588,17 +589,14 @@ class Gateway:
         self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
 
     def _build_bulk_operations(self, host: GatewayHost) -> None:
-        scatter_gather, planner, limits, rng = self._scatter_gather, self._planner, host.limits, host.rng
+        limits, rng = host.limits, host.rng
         self.further_operations = 0
         """How many operations have arrived in batches, not counting the first operation of each batch."""
         self._batch_memory = ResponseMemory(limits.gathered_bytes_max)
         self._range_deletes = RangeDeletes(router=self.router, limits=limits, rng=rng)
-        key_pages = KeyPages(submitter=self.submitter, limits=limits, rng=rng)
-        self._filtered_deletes = FilteredDeletes(scatter_gather=scatter_gather, planner=planner, deletes=key_pages)
-        self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=planner, deletes=key_pages)
-        self._match_patches = MatchPatches(scatter_gather=scatter_gather, planner=planner, pages=key_pages)
+        self._key_pages = KeyPages(pipeline=self._pipeline, planner=self._planner, submitter=self.submitter, rng=rng)
         self._first_patches = FirstPatches(
-            query=self._query_pages.page, submitter=self.submitter, pages=key_pages, limits=limits, rng=rng
+            query=self._query_pages.page, submitter=self.submitter, pages=self._key_pages, limits=limits, rng=rng
         )
 
 

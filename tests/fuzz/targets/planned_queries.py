@@ -15,8 +15,9 @@ from ringhold.core.language.slicing import finished
 from ringhold.core.wire import page_token
 from ringhold.core.wire.coalesced_pages import coalesced_request, lookup_of
 from ringhold.core.wire.positions import QueryCursor, position_in
+from ringhold.node.requests.gateway.bulk.delete_matches import MatchesPage
 from ringhold.node.requests.query.execution.counts import Begun
-from ringhold.node.requests.query.execution.key_walk import SweepPosition, WalkPosition
+from ringhold.node.requests.query.execution.key_walk import WalkPosition
 from ringhold.node.requests.query.execution.mirrored_pairs import mirrored_edge, stored_edge
 from ringhold.node.requests.query.leader.rivals import Ranges, Rival, RivalIndex, RivalSearch
 from ringhold.node.requests.query.planning.field_bounds import Scope
@@ -61,7 +62,7 @@ def check_rivals(rivals: list[Rival]) -> None:
 
 def check(data: bytes) -> None:
     """What is valid has ascending ranges, or an error that says what to create."""
-    for kind in (QueryCursor, WalkPosition, SweepPosition, Begun):
+    for kind in (QueryCursor, WalkPosition, MatchesPage, Begun):
         with suppress(InvalidRequest):
             position_in(page_token.encode(data, bytes(8)), bytes(8), kind)
     assert data.startswith(leading_fields(data, 2))

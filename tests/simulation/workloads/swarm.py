@@ -26,7 +26,7 @@ from ringhold.node.control.backups import restoring
 from ringhold.node.control.indexes import bulk_claims
 from ringhold.node.requests import leader_service as service
 from ringhold.node.requests.gateway import batches, gateway, submitter
-from ringhold.node.requests.gateway.bulk import delete_filtered, key_pages
+from ringhold.node.requests.gateway.bulk import bulk_change, key_pages
 from ringhold.node.requests.query import large_queries
 from ringhold.node.requests.query.execution import counts, key_walk
 from ringhold.node.requests.query.leader import kept_views, large_reads, local_query, sorting
@@ -269,7 +269,7 @@ LIMITS: Mapping[str, Limit] = {
         0.75,
         [
             *constants("KEYS_PER_PAGE_MAX", 3, key_pages),
-            *constants("PARTITIONS_PER_READ", 1, key_walk, delete_filtered),
+            *constants("PARTITIONS_PER_READ", 1, key_walk, bulk_change),
             *constants("KEYS_PER_ROUND_MAX", 2, expiry),
             (seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
             (seams.BUILDER_STEP_RECORDS_MAX, lambda _: 2),

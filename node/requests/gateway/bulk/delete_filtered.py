@@ -1,170 +1,57 @@
-"""Deletes by a filter: each call deletes the keys in its token if they still match, and walks on to find more.
+"""Answers DeleteRange with a filter, and DeleteByCriteria, with the loop of bulk_change.py.
 
-Replicas parse no JSON, so they can't find these records themselves as they do for a plain range (delete_range.py). The
-gateway finds them by a *walk* in key order (key_walk.py), which misses no record that matches throughout, and
-key_pages.py deletes them.
-
-Meeting a record twice is harmless here, so a delete first follows the index order, and the walk finds only what has
-moved. If a command is too much work, the leader refuses it and the gateway deletes each record separately. The refusal
-is a stored outcome, so a repeated page sends the same commands and reports the same count.
+Replicas parse no JSON, so they can't find these records themselves as they do for a plain range (delete_range.py).
 """
-
-from functools import partial
-from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.parsing import invalid_filter, parse_filter
-from ringhold.core.wire.page_token import damaged_token, query_checksum
-from ringhold.core.wire.positions import QueryCursor, edge_after, position_in, token_of
-from ringhold.node.state.statemachine.query_spec import PageLimits
-from ringhold.node.state.storage.keyspace import END, Bounds, bounds_from
-from ringhold.ring.access import Permissions
-from ringhold.ring.topology import Topology
+from ringhold.core.wire.page_token import query_checksum
+from ringhold.core.wire.positions import QueryCursor, position_in
 
-from ...query.execution.key_walk import PARTITIONS_PER_READ, KeyWalk, WalkPosition, are_few, walk_criteria
-from ...query.execution.pipeline_types import is_selected_key, plan_checksum
+from ...query.execution.key_walk import WalkPosition
+from ...query.execution.pipeline_types import QueryContext, QuerySelection, by_criteria, is_selected_key, plan_checksum
 from ...query.execution.scan_pages import scanned
-from ...query.execution.scatter_gather import ScatterGather
 from ...query.planning.criteria_planning import QueryPlan, check_criteria
-from ...query.planning.planner import Planner
-from ...query.planning.plans import Reading
+from .bulk_change import BulkChange, Position
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 
-class DeletePage(msgspec.Struct, array_like=True, frozen=True):
-    """The content of a token of DeleteByCriteria. `following` is None after the last keys.
-
-    While there is a `cursor`, the deletion follows the order of its index, and the walk has not begun. It then takes a
-    few partitions at a time, like the walk: those of `cursor_groups`, or all if that is None.
-    """
-
-    pending: PendingKeys
-    following: WalkPosition | None
-    cursor: QueryCursor | None = None
-    cursor_groups: WalkPosition | None = None
+async def delete_filtered_range(
+    pages: KeyPages, request: kv_pb2.DeleteRangeRequest, context: QueryContext
+) -> kv_pb2.DeleteRangeResponse:
+    selection = scanned(scan_of(request), context.topology, pages.limits)
+    count, token = await FilteredRangeDelete(pages, selection, context).run(request.page_token)
+    return kv_pb2.DeleteRangeResponse(count=count, next_page_token=token)
 
 
-class NextKeys(NamedTuple):
-    keys: list[bytes]
-    following: WalkPosition | None
-    cursor: QueryCursor | None = None
-    cursor_groups: WalkPosition | None = None
+class FilteredRangeDelete(BulkChange):
+    """Its token has only a key as its position, so its walk always takes all partitions at once."""
 
-
-class FilteredDeletes:
-    """Answers DeleteRange with a filter, and DeleteByCriteria."""
-
-    def __init__(self, *, scatter_gather: ScatterGather, planner: Planner, deletes: KeyPages) -> None:
-        self._scatter_gather = scatter_gather
-        self._planner = planner
-        self._deletes = deletes
-
-    async def delete_page(
-        self,
-        request: kv_pb2.DeleteRangeRequest,
-        topology: Topology,
-        deadline: float,
-        user: Permissions | None,
-    ) -> kv_pb2.DeleteRangeResponse:
-        """Delete one page of a key range. Raises as a scan, and Incomplete if the request should be repeated."""
-        limits = self._scatter_gather.limits
-        selection = scanned(scan_of(request), topology, limits)
-        bounds, recheck = selection.plan.spec.source.bounds, Recheck.of((), selection.plan.spec.test.filter)
-        checksum = plan_checksum(selection.plan, "delete")
-        count, start = 0, None
-        if request.page_token:
-            position = self._deletes.decode(request.page_token, checksum, lambda key: is_within(key, bounds))
-            count = await self._deletes.delete(position, recheck, topology, deadline, user)
-            if not position.following:
-                return kv_pb2.DeleteRangeResponse(count=count)
-            start = WalkPosition(0, len(selection.plan.groups), position.following)
-        walk = KeyWalk(
-            scatter_gather=self._scatter_gather,
-            selection=selection,
-            deadline=deadline,
-            limits=recheck.page_limits(limits),
+    def __init__(self, pages: KeyPages, selection: QuerySelection, context: QueryContext) -> None:
+        recheck = Recheck.of((), selection.plan.spec.test.filter)
+        super().__init__(
+            pages=pages, context=context, recheck=recheck, checksum=plan_checksum(selection.plan, "delete")
         )
-        found, following = await walk.next_keys(start)
-        if not found and following is None:
-            return kv_pb2.DeleteRangeResponse(count=count)
-        keys = await self._deletes.anchored(found, topology, deadline)
-        # The walk of a scan takes all partitions at once, so a key is its whole position.
-        pending = PendingKeys(self._deletes.new_request_id(), keys, following.last_key if following else b"")
-        return kv_pb2.DeleteRangeResponse(count=count, next_page_token=pending.token(checksum))
+        self._selection = selection
 
-    async def by_criteria(
-        self,
-        request: queries_pb2.DeleteByCriteriaRequest,
-        topology: Topology,
-        deadline: float,
-        user: Permissions | None,
-    ) -> queries_pb2.DeleteByCriteriaResponse:
-        """Delete one page of matches. Raises as `Planner.run_criteria`, and Incomplete if it should be repeated."""
-        criteria, limits = request.criteria, self._scatter_gather.limits
-        if not criteria.filter:  # often a variable that was not set
-            raise invalid_filter("a delete needs a filter; {} matches all records")
-        check_criteria(criteria, limits)
-        wanted = parse_filter(criteria.filter)
-        recheck = Recheck.of((), wanted)
-        identity = [wanted.identity.encode(), criteria.prefix, criteria.hash_tag, b"%d" % topology.partitions]
-        checksum = query_checksum("", "delete by criteria", identity, descending=False)
-        response = queries_pb2.DeleteByCriteriaResponse()
-        page = None
-        if request.page_token:
-            page = position_in(request.page_token, checksum, DeletePage)
-            self._deletes.check_keys(page.pending, partial(is_selected_key, criteria))
-            response.count = await self._deletes.delete(page.pending, recheck, topology, deadline, user)
-            if page.following is None:
-                return response
-        find = partial(self._next_keys, criteria, recheck.page_limits(limits), page, deadline)
-        found = await self._planner.run_criteria(criteria, topology, deadline, user, find)
-        if found.keys or found.following is not None:
-            keys = await self._deletes.anchored(found.keys, topology, deadline)
-            pending = PendingKeys(self._deletes.new_request_id(), keys, b"")
-            following = DeletePage(pending, found.following, found.cursor, found.cursor_groups)
-            response.next_page_token = token_of(following, checksum)
-        return response
+    def _decode(self, token: bytes) -> tuple[PendingKeys, Position]:
+        pending = position_in(token, self._checksum, PendingKeys)
+        walk = WalkPosition(0, len(self._selection.plan.groups), pending.following)
+        return pending, Position(walk if pending.following else None)
 
-    async def _next_keys(
-        self,
-        criteria: queries_pb2.Criteria,
-        limits: PageLimits,
-        before: DeletePage | None,
-        deadline: float,
-        planned: QueryPlan,
-    ) -> NextKeys:
-        """Find the next keys to delete. Index order comes first, because a walk scans partitions with many matches."""
-        cursor = QueryCursor(planned.choice) if before is None else before.cursor
-        spec, groups = replace(planned.plan.spec, limits=limits), planned.plan.groups
-        is_by_key = spec.source.before_keys is not None
-        if cursor is None or cursor.choice != planned.choice or is_by_key or planned.hides_keys:
-            start = None if before is None else before.following
-            return NextKeys(*await walk_criteria(self._scatter_gather, criteria, limits, start, deadline, planned))
-        part = None if before is None else before.cursor_groups
-        asked = groups if part is None else groups[part.done : part.done + part.span]
-        if not asked:
-            raise damaged_token()
-        spec = spec.with_source(bounds=bounds_from(spec.source.bounds, cursor.edge, descending=False))
-        gathered = await self._scatter_gather.gather(asked, spec, Reading(), deadline)
-        page = gathered.merge(spec, asked)
-        keys = list(dict.fromkeys([pair.partition(END)[2] for pair, _ in page.matches]))
-        if not page.more and not cursor.edge and part is None:
-            return NextKeys(keys, None)  # each partition was read at one moment, so no record has moved past
-        walk = WalkPosition(0, len(groups))
-        # If a whole page of entries doesn't match, they stay in the index, and the walk has to scan anyway.
-        if any(each.examined >= limits.examined_max for each in gathered.answers):
-            return NextKeys(keys, walk)
-        if page.more:
-            onward = QueryCursor(planned.choice, edge_after(page, descending=False))
-            return NextKeys(keys, walk, onward, part or WalkPosition(0, PARTITIONS_PER_READ))
-        if part is None or (part := part.after_groups()).done >= len(groups):
-            return NextKeys(keys, walk)
-        if are_few(keys, limits) and not cursor.edge:
-            part = part.widened()
-        return NextKeys(keys, walk, QueryCursor(planned.choice), part)
+    def _may_change(self, key: bytes) -> bool:
+        start, end = self._selection.plan.spec.source.bounds
+        return start <= key and (not end or key < end)
+
+    async def _find(self, position: Position | None) -> tuple[list[bytes], Position]:
+        keys, following = await self._walk_of(self._selection).next_keys(position.walk if position else None)
+        return keys, Position(following)
+
+    async def _next_page(self, pending: PendingKeys, position: Position) -> PendingKeys:
+        return replace(pending, following=position.walk.last_key if position.walk else b"")
 
 
 def scan_of(request: kv_pb2.DeleteRangeRequest) -> kv_pb2.ScanRequest:
@@ -177,5 +64,53 @@ def scan_of(request: kv_pb2.DeleteRangeRequest) -> kv_pb2.ScanRequest:
     return scan
 
 
-def is_within(key: bytes, bounds: Bounds) -> bool:
-    return bounds.start <= key and (not bounds.end or key < bounds.end)
+async def delete_by_criteria(
+    pages: KeyPages, request: queries_pb2.DeleteByCriteriaRequest, context: QueryContext
+) -> queries_pb2.DeleteByCriteriaResponse:
+    if not request.criteria.filter:  # often a variable that was not set
+        raise invalid_filter("a delete needs a filter; {} matches all records")
+    check_criteria(request.criteria, pages.limits)
+    count, token = await CriteriaDelete(pages, request.criteria, context).run(request.page_token)
+    return queries_pb2.DeleteByCriteriaResponse(count=count, next_page_token=token)
+
+
+class DeletePage(msgspec.Struct, array_like=True, frozen=True):
+    """The content of a token of DeleteByCriteria: the keys, and the fields of a `Position`."""
+
+    pending: PendingKeys
+    walk: WalkPosition | None
+    cursor: QueryCursor | None = None
+    cursor_groups: WalkPosition | None = None
+
+
+class CriteriaDelete(BulkChange):
+    """Each call plans the query again. If that chooses another index, the cursor is useless, and the walk begins."""
+
+    def __init__(self, pages: KeyPages, criteria: queries_pb2.Criteria, context: QueryContext) -> None:
+        wanted = parse_filter(criteria.filter)
+        identity = [wanted.identity.encode(), criteria.prefix, criteria.hash_tag, b"%d" % context.topology.partitions]
+        checksum = query_checksum("", "delete by criteria", identity, descending=False)
+        super().__init__(pages=pages, context=context, recheck=Recheck.of((), wanted), checksum=checksum)
+        self._criteria = criteria
+
+    def _decode(self, token: bytes) -> tuple[PendingKeys, Position]:
+        page = position_in(token, self._checksum, DeletePage)
+        return page.pending, Position(page.walk, page.cursor, page.cursor_groups)
+
+    def _may_change(self, key: bytes) -> bool:
+        return is_selected_key(self._criteria, key)
+
+    async def _find(self, position: Position | None) -> tuple[list[bytes], Position]:
+        async def find(planned: QueryPlan) -> tuple[list[bytes], Position]:
+            start = position or Position(WalkPosition(0, len(planned.plan.groups)), QueryCursor(planned.choice))
+            if start.cursor is not None and (start.cursor.choice != planned.choice or planned.hides_keys):
+                start = Position(start.walk)
+            return await self._keys_to_delete(by_criteria(self._criteria, planned), start)
+
+        context = self._context
+        return await self._pages.planner.run_criteria(
+            self._criteria, context.topology, context.deadline, context.user, find
+        )
+
+    async def _next_page(self, pending: PendingKeys, position: Position) -> DeletePage:
+        return DeletePage(pending, *position)

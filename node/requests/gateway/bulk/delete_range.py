@@ -11,7 +11,7 @@ from typing import Annotated, TypeAlias
 
 import msgspec
 
-from ringhold.api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
+from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.wire import page_token
@@ -27,7 +27,7 @@ from ringhold.ring.topology import Topology, group_of_partition
 from ...query.execution.scan_pages import check_selection, selected_keys
 from ...router.outcomes import applied_outcome
 from ...router.router import Router
-from .key_pages import read_only_error
+from .key_pages import failures_as_incomplete
 
 PARTITIONS_PER_PAGE = 8
 """Raising it deletes faster, and lets replicas apply more commands without a pause (P8)."""
@@ -73,18 +73,10 @@ class RangeDeletes:
             if request.page_token
             else RangeDeletePosition(b"", [], 0)
         )
-        try:
+        with failures_as_incomplete():
             count, cursors = await self._delete(position, bounds, owner_of(user), deadline)
             added = range(position.next_partition, topology.partitions)[: PARTITIONS_PER_PAGE - len(cursors)]
             cursors += await asyncio.gather(*(self._first_cursor(partition, deadline) for partition in added))
-        except InvalidRequest, DataLoss:
-            raise
-        except ReadOnly as error:
-            raise read_only_error(error) from error
-        except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
-            missing = error.details.get("partition", "")
-            message = f"the page may be deleted in part ({error.reason}); repeat it with the same token"
-            raise error_for(Reason.INCOMPLETE, message, {"missing": missing}) from error
         if not cursors:
             return kv_pb2.DeleteRangeResponse(count=count)
         following = RangeDeletePosition(

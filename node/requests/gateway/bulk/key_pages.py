@@ -1,14 +1,15 @@
 """Changes the records whose keys are in a page token, each only if it still matches, for deletes and patches by query.
 
 The token determines the commands completely. So a repeated page finds their outcomes (P3), and has the same results.
+If a command is too much work, the leader refuses it, and the gateway changes each of its records separately.
 """
 
 import asyncio
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Annotated, NamedTuple, TypeAlias
+from typing import Annotated, NamedTuple, Self, TypeAlias
 
 import msgspec
 
@@ -17,7 +18,7 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.core.language.filters.parsing import Filter
 from ringhold.core.wire import page_token
 from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
-from ringhold.core.wire.positions import position_in, token_of
+from ringhold.core.wire.positions import Natural
 from ringhold.node.cluster.replication.pending import Applied
 from ringhold.node.state.reading.queries import FILTERS_MAX
 from ringhold.node.state.statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
@@ -35,9 +36,12 @@ from ringhold.ring.access import Permissions, owner_of
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import Topology, group_of_partition
 
-from ...query.execution.key_walk import SweepPosition
+from ...query.execution.key_walk import WalkPosition
+from ...query.execution.pipeline import Pipeline
+from ...query.execution.pipeline_types import QueryContext
+from ...query.planning.planner import Planner
+from ...query.planning.plans import Reading
 from ...router.outcomes import applied_outcome
-from ..mutations import refusal_of
 from ..submitter import Submitter
 
 KEYS_PER_PAGE_MAX = 256
@@ -54,23 +58,32 @@ AnchoredKeys: TypeAlias = Annotated[
 """An alias, because Python 3.14 evaluates annotations at first use, when a test may have lowered the limit."""
 
 
-class PendingKeys(msgspec.Struct, array_like=True):
-    """The content of a page token: the (anchor, key) pairs to change, and the token of the `following` matches.
+class WrappedWalk(msgspec.Struct, array_like=True, frozen=True):
+    """A walk's position in a token of DeleteMatches. `prefix` and `last_key` are unused.
 
-    After the last of these pages, `sweep` says how the deletion goes on. `rebuilt_ids` has, for each condition, the id
-    in the stored name of the index that has found the keys.
+    At the start of a walk, gateways of 0.12.0 omit `walk`, which `done` and `span` then describe.
+    """
+
+    done: Natural
+    span: Annotated[int, msgspec.Meta(ge=1)]
+    prefix: Natural = 0
+    last_key: bytes = b""
+    walk: WalkPosition | None = None
+
+
+class PendingKeys(msgspec.Struct, array_like=True):
+    """What the next call changes: pairs of an anchor and a key. All tokens have this struct.
+
+    Only the tokens that consist of nothing else use the further fields. DeleteRange keeps its position in `following`,
+    and DeleteMatches in `walk`. `rebuilt_ids` has, for each condition, the id in the stored name of the index that has
+    found the keys.
     """
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
     keys: AnchoredKeys
     following: bytes
-    sweep: SweepPosition | None = None
-    rebuilt_ids: Annotated[
-        tuple[Annotated[int, msgspec.Meta(ge=0)], ...], msgspec.Meta(max_length=FILTERS_MAX + 1)
-    ] = ()
-
-    def token(self, checksum: bytes) -> bytes:
-        return token_of(self, checksum)
+    walk: WrappedWalk | None = None
+    rebuilt_ids: Annotated[tuple[Natural, ...], msgspec.Meta(max_length=FILTERS_MAX + 1)] = ()
 
 
 class Recheck(NamedTuple):
@@ -124,55 +137,46 @@ def commands_of(position: PendingKeys, topology: Topology) -> list[KeysCommand]:
 
 
 class KeyPages:
-    """Builds the `PendingKeys` of page tokens, and runs the commands that change their records."""
+    """What the bulk changes of a gateway share. It anchors the keys of tokens, and runs the commands for them."""
 
-    def __init__(self, *, submitter: Submitter, limits: Limits, rng: random.Random) -> None:
+    def __init__(self, *, pipeline: Pipeline, planner: Planner, submitter: Submitter, rng: random.Random) -> None:
+        self.pipeline = pipeline
+        self.planner = planner
+        self.limits = pipeline.scatter_gather.limits
         self._submitter = submitter
-        self._router = submitter.router
-        self._limits = limits
         self._rng = rng
+
+    def serving[Request, Response](
+        self, answer: Callable[[Self, Request, QueryContext], Awaitable[Response]]
+    ) -> Callable[[Request, Topology, float, Permissions | None], Awaitable[Response]]:
+        """Give the function that answers a bulk change the arguments of the gateway's other services."""
+        return lambda request, topology, deadline, user: answer(
+            self, request, QueryContext(topology, deadline, user, Reading())
+        )
 
     def new_request_id(self) -> bytes:
         return self._rng.randbytes(REQUEST_ID_BYTES)
 
+    async def anchor_of(self, group: int, deadline: float) -> int:
+        """An anchor for a new command: the current log time of its partition."""
+        return max(1, (await self._submitter.router.read(group, (), deadline)).log_time_ms)  # 0 would mean none
+
     async def anchored(self, found: list[bytes], topology: Topology, deadline: float) -> list[tuple[int, bytes]]:
-        """Pair each distinct key with an anchor: the current log time of its partition."""
+        """Pair each distinct key with an anchor."""
         keys = {key: group_of_partition(partition_of(key, topology.partitions)) for key in found}
         groups = sorted(set(keys.values()))
-        reads = await asyncio.gather(*(self._router.read(group, (), deadline) for group in groups))
-        anchors = {group: max(1, read.log_time_ms) for group, read in zip(groups, reads, strict=True)}
+        anchors_ms = await asyncio.gather(*(self.anchor_of(group, deadline) for group in groups))
+        anchors = dict(zip(groups, anchors_ms, strict=True))
         return [(anchors[group], key) for key, group in keys.items()]
 
-    def decode(self, token: bytes, checksum: bytes, may_delete: Callable[[bytes], bool]) -> PendingKeys:
-        """Decode a page token and check its keys. Raises InvalidRequest."""
-        position = position_in(token, checksum, PendingKeys)
-        self.check_keys(position, may_delete)
-        return position
-
-    def check_keys(self, position: PendingKeys, may_change: Callable[[bytes], bool]) -> None:
-        """Raise InvalidRequest if a token has a key that the request may not change."""
-        for _, key in position.keys:
-            if not may_change(key) or not 0 < len(key) <= self._limits.key_bytes_max:
-                raise page_token.invalid_token("the page token has keys that this request may not delete or patch")
-
-    async def delete(
-        self, position: PendingKeys, recheck: Recheck, topology: Topology, deadline: float, user: Permissions | None
-    ) -> int:
-        """Run the commands of a page, and return the number of deleted records."""
-        results = await self.results(position, recheck, topology, deadline, user)
-        for key, result in results:
-            if result.refusal:
-                raise refusal_of(result, 0, user, key)
-        return sum(result.version > 0 for _, result in results)  # version 0: nothing was deleted
-
     async def results(
-        self, position: PendingKeys, recheck: Recheck, topology: Topology, deadline: float, user: Permissions | None
+        self, position: PendingKeys, recheck: Recheck, context: QueryContext
     ) -> list[tuple[bytes, OperationResult]]:
         """Run the commands of a page, and return each key with its result. Raises as `submit`."""
         if len(position.keys) > recheck.fitting_keys:  # anybody can make a token (P11)
             raise page_token.invalid_token("the page token has more keys than a page of this query")
-        commands = commands_of(position, topology)
-        run = partial(self._run, recheck=recheck, owner=owner_of(user), deadline=deadline)
+        commands = commands_of(position, context.topology)
+        run = partial(self._run, recheck=recheck, owner=owner_of(context.user), deadline=context.deadline)
         final: list[tuple[bytes, OperationResult]] = []
         singles: list[KeysCommand] = []
         for command, results in zip(commands, await run(commands), strict=True):
@@ -216,17 +220,14 @@ class KeyPages:
 
 @contextmanager
 def failures_as_incomplete() -> Iterator[None]:
+    """Tell the caller to repeat the page, after a failure that this can help with."""
     try:
         yield
     except InvalidRequest, DataLoss:
         raise
-    except ReadOnly as error:
-        raise read_only_error(error) from error
+    except ReadOnly as error:  # the refusal is stored, so repeating the page would not help
+        message = f"{error.message}. If it froze during this call, some records are changed"
+        raise ReadOnly(error.reason, message) from error
     except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
         message = f"the page may be applied in part ({error.reason}); repeat it with the same token"
         raise error_for(Reason.INCOMPLETE, message, {"missing": error.details.get("partition", "")}) from error
-
-
-def read_only_error(error: ReadOnly) -> ReadOnly:
-    """The error for a read-only cluster. Its refusal is stored, so repeating the page would not help."""
-    return ReadOnly(error.reason, f"{error.message}. If it froze during this call, some records are changed")

@@ -14,12 +14,10 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from ringhold.api.proto.ringhold.v1 import queries_pb2
 from ringhold.core.language.keys import common_prefixes
 from ringhold.core.wire import page_token
 from ringhold.core.wire.hash_tags import has_hash_tag
 from ringhold.core.wire.merge import Page, truncate_to_bytes
-from ringhold.core.wire.positions import Natural
 from ringhold.node.state.statemachine.query_spec import (
     NO_INDEX,
     Edges,
@@ -31,9 +29,8 @@ from ringhold.node.state.statemachine.query_spec import (
 )
 from ringhold.node.state.storage.keyspace import END, bounds_after, keys_with_prefix
 
-from ..planning.criteria_planning import QueryPlan
 from ..planning.plans import Reading
-from .pipeline_types import QuerySelection, by_criteria
+from .pipeline_types import QuerySelection
 from .scatter_gather import ScatterGather
 from .visible_matches import skipping_until
 
@@ -61,29 +58,6 @@ class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
 
     def widened(self) -> "WalkPosition":
         return WalkPosition(self.done, 2 * self.span)
-
-
-class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
-    """A walk's position in a token of DeleteMatches. Gateways of 0.12.0 read and write this layout.
-
-    They omit `walk` at the start of a sweep, which `done` and `span` then describe. `prefix` and `last_key` are unused.
-    """
-
-    done: Natural
-    span: Natural
-    prefix: Natural = 0
-    last_key: bytes = b""
-    walk: WalkPosition | None = None
-
-    @classmethod
-    def of(cls, walk: WalkPosition) -> "SweepPosition":
-        return cls(walk.done, walk.span, walk=walk)
-
-    def as_walk(self) -> WalkPosition:
-        """Raises InvalidRequest."""
-        if self.walk is None and not self.span:
-            raise page_token.damaged_token()
-        return self.walk or WalkPosition(self.done, self.span)
 
 
 class KeyWalk:
@@ -120,7 +94,7 @@ class KeyWalk:
         stop_at = skipping_until(clock, self._deadline)
         position = self._checked(start)
         while asked := groups[position.done : position.done + position.span]:
-            keys, position = await self._step(asked, position, self._spec)
+            keys, position = await self._read_next(asked, position, self._spec)
             if keys or clock.now() >= stop_at:
                 return keys, position if position.done < len(groups) else None
         return [], None
@@ -136,7 +110,7 @@ class KeyWalk:
         keys: list[bytes] = []
         while asked := groups[position.done : position.done + position.span]:
             start, spec = position, replace(self._spec, limits=room_after(keys, limits))
-            found, position = await self._step(asked, start, spec)
+            found, position = await self._read_next(asked, start, spec)
             is_first_read = not start.done and not start.last_key
             if is_first_read and position.last_key and len(asked) > PARTITIONS_PER_READ and not are_few(found, limits):
                 position = WalkPosition(0, PARTITIONS_PER_READ)
@@ -157,7 +131,7 @@ class KeyWalk:
             raise page_token.damaged_token()
         return position
 
-    async def _step(
+    async def _read_next(
         self, groups: Sequence[int], position: WalkPosition, spec: QuerySpec
     ) -> tuple[list[bytes], WalkPosition]:
         if position.must_scan and spec.source.index:
@@ -234,18 +208,3 @@ def room_after(keys: Sequence[bytes], limits: PageLimits) -> PageLimits:
 def are_few(keys: Sequence[bytes], limits: PageLimits) -> bool:
     """Whether the keys fill less than a quarter of a page."""
     return 4 * len(keys) < limits.matches_max and 4 * sum(map(len, keys)) < limits.bytes_max
-
-
-async def walk_criteria(
-    scatter_gather: ScatterGather,
-    criteria: queries_pb2.Criteria,
-    limits: PageLimits | None,
-    start: WalkPosition | None,
-    deadline: float,
-    planned: QueryPlan,
-) -> tuple[list[bytes], WalkPosition | None]:
-    """Walk by a plan, as the `answer` of `Planner.run_criteria`. Only a walk for a change has `limits`."""
-    walk = KeyWalk(
-        scatter_gather=scatter_gather, selection=by_criteria(criteria, planned), deadline=deadline, limits=limits
-    )
-    return await (walk.next_keys(start) if limits is None else walk.next_keys_to_change(start))

@@ -61,7 +61,7 @@ async def test_a_page_takes_effect_once() -> None:
             await cluster.nodes["c"].gateway.delete_range(DeleteRangeRequest(prefix=b""), cluster.deadline)
         ).next_page_token
         cluster.request_faults = lambda source, target, request: REPLY_LOST
-        with pytest.raises(Incomplete, match="deleted in part"):
+        with pytest.raises(Incomplete, match="applied in part"):
             await delete_all(cluster, prefix=b"", page_token=token)
         cluster.request_faults = no_faults
         await cluster.store(sets[1])

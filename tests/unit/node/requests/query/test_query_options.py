@@ -86,12 +86,12 @@ def numbered_matches(count, first=0):
     return [set_request(f"k{number}", "", {"i": "m"}) for number in range(first, first + count)]
 
 
-async def delete_all(cluster, between_pages, change_token=bytes, where=(), **more):
+async def delete_all(cluster, between_pages, where=(), **more):
     """Delete the whole index i, and call a function before each page but the first. Returns the number of pages."""
     request = kv_pb2.DeleteMatchesRequest(query={"index": "i", "range": {}, "where": where}, whole_index=True, **more)
     pages = 1
     while token := (await cluster.nodes["a"].gateway.delete_matches(request, cluster.deadline)).next_page_token:
-        request.page_token = change_token(token)
+        request.page_token = token
         await between_pages(pages)
         pages += 1
     return pages
@@ -102,17 +102,10 @@ async def stored_keys(cluster):
     return [each.key for each in page.records]
 
 
-def as_of_release_0_2(token):
-    """Its tokens have three fields, so its gateways make a single pass."""
-    checksum = token[1 : page_token.HEADER_BYTES]
-    fields = msgspec.msgpack.decode(page_token.decode_position(token, checksum))
-    return page_token.encode(msgspec.msgpack.encode(fields[:3]), checksum)
-
-
-@pytest.mark.parametrize(("entries", "change_token"), [(["a", "z"], as_of_release_0_2), (["a"], bytes)])
+@pytest.mark.parametrize("entries", [["a", "z"], ["a"]])
 @virtual_time
-async def test_a_record_that_matches_throughout_is_deleted(entries, change_token):
-    """It gains an entry behind the position, which the same pass copes with, or its only entry moves there."""
+async def test_a_record_that_matches_throughout_is_deleted(entries):
+    """It gains an entry behind the position, or its only entry moves there."""
     async with small_cluster("a", limits=Limits(page_items_max=4)) as cluster:
         await cluster.store(*numbered_matches(10), set_request("x", "", {"i": "z"}))
 
@@ -120,7 +113,7 @@ async def test_a_record_that_matches_throughout_is_deleted(entries, change_token
             if page == 1:
                 await cluster.store(set_request("x", "", {"i": entries}))
 
-        await delete_all(cluster, move, change_token)
+        await delete_all(cluster, move)
         assert await stored_keys(cluster) == []
 
 
