@@ -1,6 +1,6 @@
 """Serves the calls that other nodes forward to this one, because it leads their groups (router/forwarding.py).
 
-The node builds a `LeaderSide`, and gives its `LeaderService` to the connections from other nodes.
+Each node has a `LeaderSide`, and gives its `LeaderService` to the connections from other nodes.
 
 Most forwarded calls are a Get of one key or one small write. Gateways *pack* many of those into one compact message,
 and the exchange (peers/exchange.py) passes each to `read_now` or `propose_now`. These two never wait. If a call would

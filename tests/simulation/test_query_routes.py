@@ -156,8 +156,8 @@ async def test_a_client_finds_the_partition_of_a_claim():
             return key and group_of(key)
 
         asked = []
-        find = node.gateway.local_claims.find
-        node.gateway.local_claims.find = lambda group, *others: asked.append(group) or find(group, *others)
+        find = node.requests.local_claims.find
+        node.requests.local_claims.find = lambda group, *others: asked.append(group) or find(group, *others)
         for rebuilt in ({"name": "i"}, {"name": "i", "unique": False}):
             for number in range(8):
                 assert await directed_to("i", f"a\0{number}") == asked.pop()

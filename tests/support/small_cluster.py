@@ -19,6 +19,7 @@ from support.virtual_time import eventually
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ReadRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.proximity import Proximity
 from ringhold.node.base.runtime.clock import Clock, LoopClock
 from ringhold.node.base.runtime.supervisor import Supervisor
 from ringhold.node.cluster.peers.exchange import Exchange, RequestLost, RequestNotSent
@@ -26,13 +27,14 @@ from ringhold.node.cluster.peers.packed_calls import unpacked_command
 from ringhold.node.cluster.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
 from ringhold.node.cluster.replication.groups import Groups
 from ringhold.node.cluster.replication.replication import NodeProcess, Replication
-from ringhold.node.requests.gateway.gateway import Gateway, GatewayHost
+from ringhold.node.requests.gateway.gateway import Gateway
 from ringhold.node.requests.leader_service import LeaderSide
 from ringhold.node.requests.query.leader.local_query import LocalQueries
 from ringhold.node.requests.router.leader_cache import LeaderCache
-from ringhold.node.requests.router.peer_service import PeerService, at_once, in_task
+from ringhold.node.requests.router.peer_service import PeerService, at_once
 from ringhold.node.requests.router.retries import RetryConfig
 from ringhold.node.requests.router.router import Router
+from ringhold.node.requests.services import RequestServices
 from ringhold.node.state.statemachine.initial_replicas import stage_initial_replicas
 from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.node.state.storage.replica_records import hosted_groups
@@ -119,6 +121,7 @@ class SmallNode:
     leader_cache: LeaderCache
     router: Router
     local_queries: LocalQueries
+    requests: RequestServices
     gateway: Gateway
     leader_side: LeaderSide
     service: PeerService
@@ -179,42 +182,21 @@ class SmallCluster:
         # A node that is started again must not repeat its request ids.
         gate, rng = Gate(), Random(node_id + self.topology.cluster_id if self._engines else node_id)
         engine = self._engines.get(node_id) or founded_engine(self.topology, node_id, gate)
-        replication = Process(node_id).run(self._replication, node_id, engine, rng, lambda: gateway)
-        leader_side = LeaderSide(
+        replication = Process(node_id).run(self._replication, node_id, engine, rng, lambda: requests)
+        requests = RequestServices(
             replication=replication,
+            exchange=cast("Exchange", FaultyExchange(node_id, self)),
+            proximity=Proximity(),
             topology=lambda: self.topology,
             limits=limits,
+            retries=attempts,
             supervisor=self.supervisor,
             clock=self.clocks[node_id],
             rng=rng,
         )
-        gateway = Gateway(
-            GatewayHost(
-                leader_side=leader_side,
-                groups=replication.groups,
-                proposals=replication.proposals,
-                replica_set=replication.replica_set,
-                liveness=replication.liveness,
-                engine=engine,
-                exchange=cast("Exchange", FaultyExchange(node_id, self)),
-                topology=lambda: self.topology,
-                limits=limits,
-                retries=attempts,
-                supervisor=self.supervisor,
-                clock=self.clocks[node_id],
-                rng=rng,
-            )
-        )
-        gateway.leader_cache.update_topology(self.topology)
+        requests.router.leader_cache.update_topology(self.topology)
         handlers = {
-            "read": leader_side.service.read,
-            "propose": leader_side.service.propose,
-            "query": in_task(leader_side.service.query),
-            "history": in_task(leader_side.service.history),
-            "attempts": at_once(gateway.coordinator.serve_attempts),
-            "observe": in_task(leader_side.observers.serve_observe),
-            "confirm": in_task(leader_side.observers.serve_confirm),
-            "relay": in_task(gateway.router.relay),
+            **requests.peer_handlers(),
             "describe": at_once(lambda _: Reply(describe=self.nodes[node_id].describe())),
         }
         service = PeerService(handlers, self.supervisor)
@@ -227,24 +209,25 @@ class SmallCluster:
             engine,
             gate,
             replication,
-            gateway.leader_cache,
-            gateway.router,
-            leader_side.queries,
-            gateway,
-            leader_side,
+            requests.router.leader_cache,
+            requests.router,
+            requests.leader_side.queries,
+            requests,
+            requests.gateway,
+            requests.leader_side,
             service,
         )
 
     def _replication(
-        self, node_id: str, engine: MemoryEngine, rng: Random, gateway: Callable[[], Gateway]
+        self, node_id: str, engine: MemoryEngine, rng: Random, requests: Callable[[], RequestServices]
     ) -> Replication:
         clock = self.clocks[node_id]
 
         def publish(event: GroupsEvent) -> None:
             if isinstance(event, LeaderChanged):
-                gateway().leader_cache.update_from_replica(event.group, event.leader, event.term, clock.now())
+                requests().router.leader_cache.update_from_replica(event.group, event.leader, event.term, clock.now())
             elif isinstance(event, TransactionsPending):
-                gateway().resolver.wake(event.group)
+                requests().resolver.wake(event.group)
 
         replication = Replication(
             process=NodeProcess(node_id, 1),

@@ -13,10 +13,10 @@ from ringhold.ring.topology import SYSTEM_GROUP, Topology, group_of_partition, p
 
 from ...cluster.replication.replication import Replication
 from ...context import NodeContext
-from ...requests.gateway.gateway import Gateway
+from ...requests.gateway.submitter import Submitter
 from ...requests.router.failures import UNANSWERED
 from ...requests.router.peer_service import PeerHandler, in_task
-from ...requests.router.router import LeaderAttempt
+from ...requests.router.router import LeaderAttempt, Router
 from ...state.statemachine.backup_commands import (
     BRIEF_POSITION_BYTES_MAX,
     LEASE_MS_MAX,
@@ -44,15 +44,9 @@ LEASE_MS_DEFAULT = 300_000
 class BackupService:
     """Builds the parts of this package, and has the handlers. They raise RingholdError."""
 
-    def __init__(
-        self,
-        *,
-        context: NodeContext,
-        replication: Replication,
-        gateway: Gateway,
-    ) -> None:
+    def __init__(self, *, context: NodeContext, replication: Replication, router: Router, submitter: Submitter) -> None:
         self._context = context
-        self._router = router = gateway.router
+        self._router = router
         leader = BackupLeader(context, replication)
         pages = BackupPageReader(context=context, replica_set=replication.replica_set, pacer=replication.pacer)
         self._pages = pages
@@ -62,7 +56,7 @@ class BackupService:
         )
         self._coordinator = SnapshotCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
         self.modes = ClusterModes(peers=self._peers, coordinator=self._coordinator)
-        self._restoring = Restoring(submitter=gateway.submitter, limits=context.settings.limits, rng=context.rng)
+        self._restoring = Restoring(submitter=submitter, limits=context.settings.limits, rng=context.rng)
 
     def peer_handlers(self) -> dict[str, PeerHandler]:
         """The handlers for other nodes' requests, which `PeerService` adds to its table."""

@@ -9,7 +9,7 @@ A write takes effect once under its request ID and its *anchor*, the log time fr
 caller gives neither, the gateway draws an ID and the router adds an anchor, so only the router's own retries are safe.
 If the caller gives only an ID, every attempt must get the anchor of the first one (router/anchors.py).
 
-Queries, bulk operations and watches have services of their own, which the gateway only builds and calls.
+Queries, bulk operations and watches have services of their own, which the gateway calls.
 
 In all methods, `deadline` is a time on the node's clock, and `user` is the caller, or None if the cluster has no users.
 A query with a `large_lane` waits for a turn there if it turns out to be large (query/large_queries.py).
@@ -18,7 +18,6 @@ Invalid input is rejected before anything else happens (P9). Errors are those of
 
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
 
@@ -28,7 +27,6 @@ from ringhold.api.errors import Unavailable, error_for
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.wire.commands import NO_ANCHOR, PROVISIONAL_ANCHORS, REQUEST_ID_BYTES
-from ringhold.core.wire.proximity import Proximity
 from ringhold.core.wire.read_tokens import key_of_query, reads_in, spans_shards
 from ringhold.core.wire.status import to_operation_error
 from ringhold.core.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
@@ -36,19 +34,10 @@ from ringhold.ring.access import Permissions, owner_of
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import Topology, group_of_partition
 
-from ...base.runtime.clock import Clock
 from ...base.runtime.event_loop import next_slice
-from ...base.runtime.supervisor import Supervisor
-from ...cluster.peers.exchange import Exchange
-from ...cluster.replication.groups import Groups
-from ...cluster.replication.liveness import Liveness
-from ...cluster.replication.proposals import Proposals
-from ...cluster.replication.replicas import ReplicaSet
 from ...state.statemachine.encoding import EXPIRING_ROW, ROW, Outcome, Verdict, decode_row, value_in_row
 from ...state.statemachine.levels import check_enabled
 from ...state.statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
-from ...state.storage.engine import Engine
-from ..leader_service import LeaderSide
 from ..query.borrowed_readings import Lenders
 from ..query.execution.aggregates import Aggregates
 from ..query.execution.coalesced_lookups import LookupCoalescer
@@ -69,18 +58,13 @@ from ..router.disk_trials import check_disks
 from ..router.outcomes import applied_outcome, check_answered, read_outcome
 from ..router.records import fill_record, get_response, header_of, is_stale, not_found, stale_header_of, unreadable
 from ..router.response_memory import ResponseMemory
-from ..router.retries import RetryConfig, RetryPolicy
 from ..router.router import Router
-from ..transactions.claim_prediction import ClaimPredictor
-from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.coordinator import Coordinator
-from ..transactions.local_claims import LocalClaims
+from ..transactions.observers import Observers
 from ..transactions.plans import plan_across_shards, plan_transaction
-from ..transactions.resolver import Resolver
 from ..transactions.turns import TransactionTurns
 from ..transactions.validation import Validation
 from ..usage.service import UsageCounts
-from ..watch.change_feed import ChangeFeed
 from ..watch.streams import Watches
 from .batches import BatchInProgress, check_batch
 from .bulk.delete_filtered import delete_by_criteria, delete_filtered_range, scan_of
@@ -110,46 +94,36 @@ REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
 """The outcome of a request, by the verdict on the command that resolves it."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GatewayHost:
-    """What a gateway needs from its node. `topology` returns the newest topology.
-
-    `leader_side` answers the gateway's queries and watches for the groups that this node leads, without a message.
-    """
-
-    leader_side: LeaderSide
-    groups: Groups
-    proposals: Proposals
-    replica_set: ReplicaSet
-    liveness: Liveness
-    proximity: Proximity = field(default_factory=Proximity)
-    engine: Engine
-    exchange: Exchange
-    topology: Callable[[], Topology]
-    limits: Limits
-    retries: RetryConfig
-    supervisor: Supervisor
-    clock: Clock
-    rng: random.Random
-    timeout_factor: float = 1.0
-
-
 class Gateway:
-    """Serves client calls for any key, wherever its leader is. It builds the router and the services on top of it.
+    """Serves client calls for any key, wherever its leader is. requests/services.py builds it.
 
-    The node keeps `leader_cache` up to date. The requests of other gateways do not come here (leader_service.py).
+    The table of methods (server/methods.py) passes the calls for `turns`, `usage` and `watches` straight to those.
+    The requests of other gateways do not come here (leader_service.py).
     """
 
-    def __init__(self, host: GatewayHost) -> None:
-        self._topology, self.limits, self._rng = host.topology, host.limits, host.rng
-        self._build_write_path(host)
-        self._build_queries(host)
-        self._build_bulk_operations(host)
-        history = host.leader_side.history
-        feed = ChangeFeed(router=self.router, local_history=history, supervisor=host.supervisor, rng=host.rng)
-        self.watches = Watches(
-            feed=feed, planner=self._planner, topology=host.topology, limits=host.limits, rng=host.rng
-        )
+    def __init__(
+        self,
+        *,
+        router: Router,
+        submitter: Submitter,
+        coordinator: Coordinator,
+        observers: Observers,
+        scatter_gather: ScatterGather,
+        planner: Planner,
+        pipeline: Pipeline,
+        usage: UsageCounts,
+        watches: Watches,
+        topology: Callable[[], Topology],
+        limits: Limits,
+        rng: random.Random,
+    ) -> None:
+        self.router, self.submitter, self.coordinator, self._observers = router, submitter, coordinator, observers
+        self._scatter_gather, self._planner, self._pipeline = scatter_gather, planner, pipeline
+        self.usage, self.watches = usage, watches
+        self._topology, self.limits, self._rng = topology, limits, rng
+        self.turns = TransactionTurns(limits=limits, clock=router.clock)
+        self._build_queries()
+        self._build_bulk_operations()
 
     @property
     def feature_level(self) -> int:
@@ -523,64 +497,14 @@ class Gateway:
                     result.get.last_ticket = self.turns.last_ticket(operation.get.key)
         return response
 
-    # Wiring
+    # The parts behind the methods above, which no other service uses
 
-    def _build_write_path(self, host: GatewayHost) -> None:
-        """Build the router, and the services for transactions on top of it."""
-        rng, supervisor, factor = host.rng, host.supervisor, host.timeout_factor
-        self.router = router = Router(
-            groups=host.groups,
-            proposals=host.proposals,
-            liveness=host.liveness,
-            proximity=host.proximity,
-            exchange=host.exchange,
-            retry_policy=RetryPolicy(config=host.retries, clock=host.clock, rng=rng),
-            rng=rng,
-        )
-        self.leader_cache = router.leader_cache
-        self._observers = host.leader_side.observers
-        self.coordinator = Coordinator(
-            router=router,
-            predictor=ClaimPredictor(groups=host.groups, replica_set=host.replica_set),
-            topology=host.topology,
-            supervisor=supervisor,
-            rng=rng,
-            timeout_factor=factor,
-        )
-        self.claiming_writes = ClaimingWrites(
-            coordinator=self.coordinator, clock=router.clock, topology=host.topology, rng=rng, timeout_factor=factor
-        )
-        self.submitter = Submitter(router=router, claiming_writes=self.claiming_writes)
-        self.resolver = Resolver(
-            router=router,
-            coordinator=self.coordinator,
-            topology=host.topology,
-            supervisor=supervisor,
-            timeout_factor=factor,
-        )
-        self.turns = TransactionTurns(limits=host.limits, clock=host.clock)
-
-    def _build_queries(self, host: GatewayHost) -> None:
-        router, local_queries, limits = self.router, host.leader_side.queries, host.limits
-        self._scatter_gather = ScatterGather(router=router, local_queries=local_queries, limits=limits)
-        self._planner = Planner(self._scatter_gather)
-        self._lenders = Lenders(scatter_gather=self._scatter_gather, planner=self._planner, topology=host.topology)
+    def _build_queries(self) -> None:
+        self._lenders = Lenders(scatter_gather=self._scatter_gather, planner=self._planner, topology=self._topology)
         self._known_large_queries: set[int] = set()
-        self.local_claims = LocalClaims(
-            router=router,
-            local_queries=local_queries,
-            replica_set=host.replica_set,
-            engine=host.engine,
-            topology=host.topology,
-        )
-        usage_pages = host.leader_side.usage_pages
-        self.usage = UsageCounts(
-            router=router, pages=usage_pages, topology=host.topology, limits=limits, supervisor=host.supervisor
-        )
-        self._pipeline = Pipeline(scatter_gather=self._scatter_gather, local_claims=self.local_claims)
         self.routes = self._pipeline.routes
-        self.coalescer = LookupCoalescer(limits=limits, clock=host.clock)
-        self._index_pages = IndexPages(pipeline=self._pipeline, planner=self._planner, topology=host.topology)
+        self.coalescer = LookupCoalescer(limits=self.limits, clock=self.router.clock)
+        self._index_pages = IndexPages(pipeline=self._pipeline, planner=self._planner, topology=self._topology)
         sort_fields = SortFieldCheck(self._pipeline)
         self._query_pages = QueryService(pipeline=self._pipeline, planner=self._planner, sort_fields=sort_fields)
         self._guarded_queries = GuardedQueries(
@@ -588,8 +512,8 @@ class Gateway:
         )
         self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
 
-    def _build_bulk_operations(self, host: GatewayHost) -> None:
-        limits, rng = host.limits, host.rng
+    def _build_bulk_operations(self) -> None:
+        limits, rng = self.limits, self._rng
         self.further_operations = 0
         """How many operations have arrived in batches, not counting the first operation of each batch."""
         self._batch_memory = ResponseMemory(limits.gathered_bytes_max)

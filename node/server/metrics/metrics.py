@@ -239,7 +239,7 @@ class NodeCollector:
         yield gauge("ringhold_raft_send_queue_bytes", "Raft messages that wait to be sent.", unsent)
 
     def _transactions(self, counts: TransactionCounts) -> Iterable[Family]:
-        coordinator, resolver = self._node.gateway.coordinator, self._node.gateway.resolver
+        coordinator, resolver = self._node.requests.coordinator, self._node.requests.resolver
         prepared = "Parts of transactions that have locked keys in partitions that the node leads."
         yield gauge("ringhold_transaction_parts", prepared, counts.prepared_parts)
         overdue = "Parts that have held locks on this leader for 5 s, or longer with distant nodes."

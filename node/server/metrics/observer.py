@@ -63,8 +63,8 @@ class RequestObserver:
     def __init__(self, node: RunningNode) -> None:
         slow_s = node.settings.slow_request_s
         self._log = node.administration.activity_log
-        self._timings = node.gateway.router.timings
-        self._clock = node.gateway.router.clock
+        self._timings = node.requests.router.timings
+        self._clock = node.requests.router.clock
         self._store = node.topology_store
         self._name_of = node.topology_store.node_name
         self._slow_s = slow_s or inf

@@ -63,7 +63,7 @@ async def check(data: bytes) -> None:
                     case _ if name == "b":
                         node.claim_audit.lookup.serve(Request(claims=choices.message(ClaimsRequest)))
                         lookup = Request(lookup=choices.message(LookupRequest), timeout_ms=100)
-                        await node.gateway.local_claims.serve(lookup)
+                        await node.requests.local_claims.serve(lookup)
                     case _:
                         request = choices.message(CatalogRequest)
                         await node.indexes.catalogs.serve(Request(catalog=request, timeout_ms=100))

@@ -29,7 +29,7 @@ async def test_a_part_is_shown_until_its_home_answers() -> None:
     """So are the requests that wait for its key, but the key is not."""
     async with cluster(3) as made:
         node, key = made.node(0), made.key_of(0)
-        partitions, resolver = node.topology_store.topology.partitions, node.gateway.resolver
+        partitions, resolver = node.topology_store.topology.partitions, node.requests.resolver
         partition, home = partition_of(key, partitions), partition_of(made.key_of(1), partitions)
         wake, resolver.wake = resolver.wake, lambda _: None  # as if the home did not answer
         prepare = {"home": group_of_partition(home), "attempt_anchor_ms": 1, "gateway": "gone", "written_keys": [key]}

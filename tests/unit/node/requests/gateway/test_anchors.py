@@ -182,8 +182,8 @@ async def request_after_fallback(cluster):
     gateway, request = cluster.nodes["a"].gateway, kv_pb2.IncrementRequest(key=cluster.key_at("b"), delta=1)
     await gateway.mutate(request, cluster.deadline)
     group = group_of_partition(partition_of(request.key, cluster.topology.partitions))
-    known = gateway.leader_cache.get(group)
-    gateway.leader_cache.record_reply(group, "b", known.term, known.log_time_ms + 280_000, cluster.clock.now())
+    known = gateway.router.leader_cache.get(group)
+    gateway.router.leader_cache.record_reply(group, "b", known.term, known.log_time_ms + 280_000, cluster.clock.now())
     request.request_id = b"id"
     return request
 

@@ -227,8 +227,8 @@ async def test_batches_with_many_claims_take_turns() -> None:
         request = kv_pb2.BatchRequest(operations=[{"set": record(key, str(at))} for at, key in enumerate(keys)])
         async with AsyncExitStack() as turns:
             for _ in range(LARGE_COMMANDS_MAX):
-                await gateway.claiming_writes._large_commands.acquire(b"other")
-                turns.callback(gateway.claiming_writes._large_commands.release, b"other")
+                await cluster.nodes["a"].requests.claiming_writes._large_commands.acquire(b"other")
+                turns.callback(cluster.nodes["a"].requests.claiming_writes._large_commands.release, b"other")
             await put(cluster, cluster.key_in(1), "single")
             refused = await gateway.batch(request, cluster.deadline)
         assert {each.error.reason for each in refused.results} == {"OVERLOADED"}
@@ -274,7 +274,7 @@ async def test_only_void_claims_are_collected() -> None:
             node, group = cluster.nodes[cluster.topology.targets[partition][0]], group_of_partition(partition)
             if rows := node.engine.scan(*kind_range(Kind.CLAIM, group), limit=100):
                 entries = [key[PREFIX_BYTES:] for key, _ in rows]
-                await node.gateway.claiming_writes.collect_claims(group, entries, cluster.deadline)
+                await node.requests.claiming_writes.collect_claims(group, entries, cluster.deadline)
         assert sum(state.claims for state in states(cluster)) == 1
         with pytest.raises(DuplicateValue):
             await put(cluster, b"other", "0")
