@@ -21,3 +21,5 @@ LARGE_ENTRY_HISTORY_LEVEL = 10
 """A history may exceed its limit by the changes of one large entry."""
 PLAIN_TEXT_LEVEL = 10
 """Every node can read a stored name or description with characters that its Python does not know."""
+JUDGMENTS_LEVEL = 10
+"""A transaction takes a comparison that the client has judged, and runs neither branch if that is outdated."""

@@ -19,6 +19,7 @@ from ringhold import (
     Codec,
     CompareField,
     Conflict,
+    Delete,
     Get,
     Index,
     InvalidRequest,
@@ -164,6 +165,8 @@ class ViewTrial(Trial):
         if not isinstance(plain(operand), int | float | Decimal | str | date | UUID):
             return None, None
         transaction = self.records.transact().when(CompareField(key, self._named(path), sign, plain(operand)))
+        if len(path) % 2:  # an `otherwise` that writes makes the client judge a doubtful field before it commits
+            transaction.otherwise(Delete(b"no such record"))
         found = (await transaction.then(Get(key)).commit()).succeeded
         is_alike = shown is not None and isinstance(shown, str) == isinstance(plain(operand), str)
         if isinstance(shown, datetime) and (shown.tzinfo is None) != (operand.tzinfo is None):

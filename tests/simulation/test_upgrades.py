@@ -69,7 +69,7 @@ async def upgrade_from_the_old_level(run):
 @pytest.mark.parametrize("seed", [0, 1])
 def test_the_features_of_the_old_level_work_while_the_level_is_raised(seed):
     features = "documents", "patches", "batches", "transactions", "unique_indexes", "filters", "planned_queries"
-    result = run_mixed(Draw.only(seed, *features, faults_s=4), upgrade_from_the_old_level)
+    result = run_mixed(Draw.only(seed, *features, "previous_level", faults_s=4), upgrade_from_the_old_level)
     assert not result.violations, result.describe()
 
 

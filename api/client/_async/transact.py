@@ -9,9 +9,7 @@ from ringhold.core.language.arguments import (
 )
 
 from ...errors import RingholdWarning
-from ...proto.ringhold.v1.kv_pb2 import (
-    TransactRequest,
-)
+from ...proto.ringhold.v1 import kv_pb2
 from .._core.client_core import ClientCore
 from ..operations import (
     Comparison,
@@ -32,7 +30,7 @@ class AsyncTransaction:
     def __init__(self, core: ClientCore, run: AsyncRun) -> None:
         self._core = core
         self._run = run
-        self._parts = TransactRequest()
+        self._parts = kv_pb2.TransactRequest()
         self._operations: list[Operation] = []
         self._was_committed = False
 
@@ -65,14 +63,12 @@ class AsyncTransaction:
     def _writes_otherwise(self) -> bool:
         return not all(each.HasField("get") for each in self._parts.otherwise)
 
-    def _variant(
-        self, comparisons: Mapping[int, Comparison], then: Sequence[Get], otherwise: Sequence[Get]
-    ) -> "AsyncTransaction":
-        """Returns a copy that has other comparisons at these positions, and begins its branches with these reads."""
-        other = AsyncTransaction(self._core, self._run).then(*then).otherwise(*otherwise)
+    def _variant(self, comparisons: Mapping[int, kv_pb2.Comparison], reads: Sequence[Get] = ()) -> "AsyncTransaction":
+        """Returns a copy that has other comparisons at these positions, and begins `otherwise` with these reads."""
+        other = AsyncTransaction(self._core, self._run).otherwise(*reads)
         other._parts.MergeFrom(self._parts)
         for position, each in comparisons.items():
-            other._parts.when[position].CopyFrom(comparison_of(each))
+            other._parts.when[position].CopyFrom(each)
         return other
 
     async def commit(

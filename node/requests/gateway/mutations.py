@@ -20,6 +20,8 @@ from ...state.statemachine.encoding import (
     ABOVE_REVISION,
     CONDITION_NOT_MET,
     DUPLICATE,
+    GUARD_FAILED,
+    NO_MATCH,
     NOT_A_NUMBER,
     NOT_FOUND,
     NOT_INDEXABLE,
@@ -55,6 +57,7 @@ MutationResponse: TypeAlias = (
 
 REFUSALS: Mapping[int, tuple[str, str]] = {
     CONDITION_NOT_MET: (Reason.CONDITION_NOT_MET, "the condition is not met"),
+    NO_MATCH: (Reason.CONDITION_NOT_MET, "the record does not match the filter of the condition"),
     NOT_A_NUMBER: (Reason.NOT_A_NUMBER, "the value is not a decimal number of 64 bits"),
     NUMBER_OUT_OF_RANGE: (Reason.NUMBER_OUT_OF_RANGE, "the sum is not a number of 64 bits"),
     NOT_FOUND: (Reason.KEY_NOT_FOUND, "nothing was changed"),
@@ -247,10 +250,13 @@ def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | No
     if result.refusal == ABOVE_REVISION:
         message = f"a version is above the revision {result.version} of its partition: call PrepareRestore first"
         return error_for(Reason.ARGUMENT_INVALID, message)
+    if result.refusal == GUARD_FAILED:
+        message = "a record has changed since the client judged it, so neither branch has run"
+        return error_for(Reason.CONDITION_NOT_MET, message, {"outdated": "true", "log_time_ms": str(log_time_ms)})
     reason, message = REFUSALS[result.refusal]
     present = f"the key has version {result.version}" if result.version else "there is no record under this key"
     details = {"current_version": str(result.version), "log_time_ms": str(log_time_ms)}
-    return error_for(reason, f"{message}: {present}", details)
+    return error_for(reason, message if result.refusal == NO_MATCH else f"{message}: {present}", details)
 
 
 def fill_result(

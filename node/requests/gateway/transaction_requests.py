@@ -1,5 +1,7 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
+from xxhash import xxh3_64_digest
+
 from ringhold.api.errors import InvalidRequest, Reason, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -15,22 +17,26 @@ from ringhold.core.wire.status import to_operation_error
 from ringhold.core.wire.transactions import (
     TRANSACTION_OPERATIONS_MAX,
     check_operation_counts,
+    keys_of_transaction,
     too_many,
     too_many_bytes,
     written_and_read_keys,
 )
 from ringhold.ring.access import Permissions
 
-from ...state.statemachine.encoding import Outcome
+from ...state.statemachine.encoding import GUARD_FAILED, Outcome
 from ...state.statemachine.operations import (
     CHECK,
     CHECK_RANGES,
     CHECK_VALUE,
     COMPARE_FIELD,
     COMPARE_NUMBER,
+    GUARD,
     READ,
     Condition,
+    ConditionKind,
     encode_operation,
+    encode_transaction,
 )
 from ...state.statemachine.patches import encode_relation
 from ..router.records import get_response, is_stale, not_found, unreadable
@@ -48,13 +54,15 @@ from .mutations import (
 EDITS_WORK_MAX = 2 * 1024 * 1024
 """A transaction is checked without a pause (P8). This allows 1,024 edits, or 8 KiB of filters."""
 
+NEVER_MET = Condition(ConditionKind.VERSION, 2**64 - 1)
+
 
 def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list[bytes], list[bytes], list[bytes]]:
     """The comparisons and the two branches, as the log stores them. Raises InvalidRequest."""
     check_transaction_size(request, limits)
     limits.check_request_id(request.request_id)
     check_reads_together(reads_in(request.when[:]))
-    when = []
+    when, has_judgments = [], False
     for each in request.when[:]:
         if each.HasField("read_token"):
             when.append(ranges_operation(each, limits))
@@ -65,11 +73,35 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
             when.append(encode_operation(CHECK_VALUE, each.key, each.value))
         elif each.HasField("relation"):
             when.append(relation_operation(each.key, each.relation))
+        elif each.HasField("judgment"):
+            when.append(relation_operation(each.key, each.judgment.relation))
+            has_judgments = True
         else:
             when.append(encode_operation(CHECK, each.key, condition=condition_of(each.condition)))
     then = [step_of(each, limits) for each in request.then[:]]
     otherwise = [step_of(each, limits) for each in request.otherwise[:]]
+    if has_judgments:
+        plain = encode_transaction(keys_of_transaction(request)[0], when, then, otherwise)
+        when = with_guards(request.when[:], when, xxh3_64_digest(plain))
     return when, then, otherwise
+
+
+def with_guards(comparisons: list[kv_pb2.Comparison], encoded: list[bytes], fingerprint: bytes) -> list[bytes]:
+    """Replace the relation of each judgment by its guarded basis and its result. Raises InvalidRequest."""
+    guarded, others = [], []
+    for each, operation in zip(comparisons, encoded, strict=True):
+        if not each.HasField("judgment"):
+            others.append(operation)
+            continue
+        key, judgment = each.key, each.judgment
+        guarded.append(encode_operation(GUARD, key, fingerprint))
+        if judgment.HasField("if_relation"):
+            guarded.append(relation_operation(key, judgment.if_relation))
+        else:
+            guarded.append(encode_operation(CHECK, key, condition=condition_of(judgment.if_condition)))
+        if not judgment.holds:
+            guarded.append(encode_operation(CHECK, key, condition=NEVER_MET))
+    return guarded + others
 
 
 def ranges_operation(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:
@@ -107,7 +139,8 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
         raise too_many("reads and writes together", count, TRANSACTION_OPERATIONS_MAX)
     operations = request.then[:] + request.otherwise[:]
     reads = len(request.when) + sum([each.HasField("get") for each in operations])
-    check_operation_counts(reads=reads, writes=count - reads)
+    judgments = [each.judgment for each in request.when if each.HasField("judgment")]
+    check_operation_counts(reads=reads + 2 * len(judgments), writes=count - reads)  # see `with_guards`
     if (size := request.ByteSize()) > limits.batch_bytes_max:
         raise too_many_bytes(Reason.TRANSACTION_INVALID, size, limits.batch_bytes_max)
     patches = [(each.patch.edits, each.patch.condition.matches) for each in operations if each.HasField("patch")]
@@ -115,6 +148,7 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
         message = "the patches of the transaction have too many edits, or too large filters, together"
         raise InvalidRequest(Reason.PATCHES_TOO_LARGE, message)
     operands = [each.relation.operand.encode() for each in request.when if each.relation.field]
+    operands += [it.operand.encode() for each in judgments for it in (each.relation, each.if_relation)]
     for edits, matches in patches:
         operands += [*zoned_operands(edits), matches.encode()]
     ZoneBudget().spend(operands)
@@ -145,6 +179,8 @@ def transact_response(
     """Build the response for the branch that was executed. Raises the error of a rejected operation, if any."""
     results = outcome.results
     branch, executed = ("then", request.then) if outcome.succeeded else ("otherwise", request.otherwise)
+    if results and results[-1].refusal == GUARD_FAILED:
+        raise refusal_of(results[-1], header.log_time_ms, user)
     if results and results[-1].refusal:
         position = len(results) - 1
         written, _ = written_and_read_keys(executed[position : position + 1])

@@ -24,12 +24,13 @@ from ringhold.core.wire.commands import NO_ANCHOR
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
-from ...state.statemachine.branches import READ_BYTES_MAX
+from ...state.statemachine.branches import OUTDATED, READ_BYTES_MAX
 from ...state.statemachine.encoding import READS_TOO_LARGE, encode_effect
 from ...state.statemachine.operations import (
     CHECK,
     CHECK_RANGES,
     CONDITIONAL,
+    GUARD,
     PATCH_KINDS,
     READING_KINDS,
     Command,
@@ -200,7 +201,9 @@ def plan_transaction(
 
     in_home = operations_by_group[home]
     only_reads = kinds <= READING_KINDS
-    may_compare_versions = CONDITIONAL_CHECK in kinds and not only_reads
+    guard = parse_operations(lists[0][0])[0] if GUARD in kinds else None
+    # If a guarded version differs, the transaction is refused. It must not be taken for a comparison that fails.
+    may_compare_versions = CONDITIONAL_CHECK in kinds and not only_reads and guard is None
     return CommitPlan(
         home=home,
         command=msgspec.structs.replace(
@@ -211,7 +214,7 @@ def plan_transaction(
         ),
         keys=keys,
         operations_by_group=operations_by_group,
-        fingerprint=xxh3_64_digest(request.operations),
+        fingerprint=xxh3_64_digest(request.operations) if guard is None else guard[2],
         is_read_only=only_reads,
         optimistic_conditions=optimistic_conditions(parse_operations(request.operations))
         if may_compare_versions
@@ -315,8 +318,10 @@ def branches_in(report: Report) -> tuple[Report.OfBranch, Report.OfBranch]:
 
 
 def refuse(branch: Branch, position: int, refusal: bytes) -> None:
-    """Refuse a branch at an operation. Of several refusals, the earliest operation's counts."""
-    if not branch.refusal or position < branch.refused_at:
+    """Refuse a branch at an operation. Of several refusals, that of a guard counts, or else the earliest."""
+    if refusal == OUTDATED:
+        branch.refusal, branch.refused_at = refusal, 0
+    elif not branch.refusal or position < branch.refused_at:
         branch.refusal, branch.refused_at = refusal, position
 
 

@@ -15,6 +15,7 @@ from ringhold.core.language.indexes.field_values import FIRST_ENTRIES_MAX
 from ..storage.engine import WriteBatch
 from .encoding import (
     FOUND,
+    GUARD_FAILED,
     NOT_INDEXABLE,
     OTHERWISE,
     READS_TOO_LARGE,
@@ -32,6 +33,7 @@ from .index_rows import LONG_LIST_VALUES_MAX, long_list_values
 from .locks import Locks
 from .operations import (
     CONTENT_KEEPING_KINDS,
+    GUARD,
     READ,
     REFUSE,
     Operation,
@@ -57,10 +59,17 @@ TOO_MANY_LONG_LISTS = encode_refusal(
     b"%d: change fewer at a time" % (LONG_LIST_VALUES_MAX, FIRST_ENTRIES_MAX),
 )
 
+OUTDATED = encode_effect(GUARD_FAILED, 0)
+"""Refuses a transaction whose guard has failed. Its branch may be the wrong one, so no other refusal counts then."""
+
 ALONE = TransactionStep.Decide()
 """What other partitions add to a transaction that has no keys there."""
 
 Evaluate: TypeAlias = Callable[[Operation, StagedBatch], bytes]
+
+
+class GuardFailed(Exception):
+    """The client has judged a comparison itself, and what it has relied on is no longer true of the record."""
 
 
 class Branches:
@@ -94,10 +103,16 @@ class Branches:
             return THEN + refusal
         when, then, otherwise = split_transaction(command.operations)
         decide = ALONE if command.step is None else command.step.decide
+        if decide.then.refusal == OUTDATED:
+            return THEN + OUTDATED
         # Any operation may still refuse the whole branch, so its rows and the counters must be easy to take back.
         before = self._state.SerializeToString()
         tentative = StagedBatch(staged, WriteBatch())
-        succeeded = ranges_hold and not decide.comparisons_fail and self.compare(when, tentative)
+        try:
+            succeeded = ranges_hold and not decide.comparisons_fail and self.compare(when, tentative)
+        except GuardFailed:
+            self._state.ParseFromString(before)
+            return THEN + OUTDATED
         branch = THEN if succeeded else OTHERWISE
         elsewhere = decide.then if succeeded else decide.otherwise
         effects = self.run(then if succeeded else otherwise, tentative, elsewhere.read_bytes)
@@ -145,8 +160,13 @@ class Branches:
         return long_list_values(old, written_content(kind, rest), self._unique.names_on(key, staged))
 
     def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
-        """Whether all comparisons hold. Raises OtherBase."""
-        return all(self._evaluate(each, staged) == NO_EFFECT for each in comparisons)
+        """Whether all comparisons hold. Raises OtherBase, and GuardFailed if the first that fails follows a GUARD."""
+        for position, each in enumerate(comparisons):
+            if self._evaluate(each, staged) != NO_EFFECT:
+                if position and comparisons[position - 1][0] == GUARD:
+                    raise GuardFailed
+                return False
+        return True
 
     def run(self, operations: Sequence[Operation], staged: StagedBatch, read_bytes: float = 0) -> list[bytes]:
         """Return the effects up to the first refusal. `read_bytes` count towards the read limit. Raises OtherBase."""

@@ -10,8 +10,9 @@ Numbers are unsigned and big-endian.
     effect      kind (1) | new number (8) if COUNTED, version (8) if refused, EXPIRY_SET or RESTORED,
                 size (8) and row if FOUND, size (8) and a protobuf message if DETAILS
 
-The fingerprint is the xxh3_64 of the operations. The version of an outcome is that of its first change. Each further
-change has the next one. If an operation of a branch is refused, those before it are UNCHANGED and none follows.
+The fingerprint is the xxh3_64 of the operations, or the operand of a GUARD. The version of an outcome is that of its
+first change. Each further change has the next one. If an operation of a branch is refused, those before it are
+UNCHANGED and none follows.
 A FOUND row has its remaining time in place of its expiry.
 """
 
@@ -45,6 +46,8 @@ PATCHES_TOO_LARGE = 13
 ABOVE_REVISION = 15
 DUPLICATE = 0x16
 OVER_QUOTA = 0x18
+GUARD_FAILED = 0x23
+NO_MATCH = 0x24
 REFUSED_WITH_MESSAGE = (NOT_INDEXABLE, NOT_PATCHABLE, PATCHES_TOO_LARGE, OVER_QUOTA)
 REFUSED = (
     CONDITION_NOT_MET,
@@ -54,6 +57,8 @@ REFUSED = (
     READS_TOO_LARGE,
     ABOVE_REVISION,
     DUPLICATE,
+    GUARD_FAILED,
+    NO_MATCH,
     *REFUSED_WITH_MESSAGE,
 )
 """The effects of operations that were refused and changed nothing. A message follows its size (8). That of a DUPLICATE

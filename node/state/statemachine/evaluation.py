@@ -13,6 +13,7 @@ from ringhold.core.language.documents.relations import number_relates
 from .encoding import (
     CONDITION_NOT_MET,
     NO_INDEXES,
+    NO_MATCH,
     NOT_A_NUMBER,
     NOT_FOUND,
     NUMBER_BYTES,
@@ -54,7 +55,7 @@ from .operations import (
     record_content,
     split_operation,
 )
-from .patches import HOLDS, REPLACES_TTL, UPSERT, VALUE, computed_content, result_for
+from .patches import HOLDS, IF_MATCHES, REPLACES_TTL, UPSERT, VALUE, computed_content, result_for
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
@@ -165,7 +166,7 @@ def patched(operand: bytes, row: bytes, version: int) -> bytes:
         raise Refused(NOT_FOUND, 0)
     kind, content = result_for(operand, row)
     if kind == CONDITION_NOT_MET:
-        raise Refused(kind, version)
+        raise Refused(NO_MATCH if operand[0] & IF_MATCHES else kind, version)
     if kind != VALUE:
         raise Refused(kind, version, content)
     return content

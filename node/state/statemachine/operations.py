@@ -121,6 +121,7 @@ CHECK_RANGES = 24
 NOTE = 25
 LIMIT_HISTORY = 26
 FIT_HISTORY = 27
+GUARD = 28
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -173,6 +174,9 @@ class Operand(Enum):
     ranges of index entries: it deletes a record that has an entry in a range of each list. Those of a CHECK_RANGES
     are a read token (range_checks.py). Those of a NOTE are only stored in the outcome of its command
     (gateway/bulk/first_notes.py).
+
+    A GUARD precedes a comparison that must hold for either branch to run (branches.py). Guards come first, and differ
+    between the repetitions of a request. So their `NUMBER` is the fingerprint that the command has without them.
     """
 
     NONE = auto()
@@ -255,6 +259,7 @@ OPCODES: Mapping[int, Opcode] = {
     NOTE: Opcode(Acts.ON_GROUP, Operand.BYTES, Entries.KEPT, level=4, has_ttl=False, needs_space=False),
     LIMIT_HISTORY: Opcode(Acts.ON_GROUP, Operand.TERMS, Entries.KEPT, level=9, has_ttl=False, needs_space=False),
     FIT_HISTORY: Opcode(Acts.ON_GROUP, Operand.TERMS, Entries.KEPT, level=10, has_ttl=False, needs_space=False),
+    GUARD: Opcode(Acts.NEVER, Operand.NUMBER, Entries.KEPT, level=10, has_ttl=False, needs_space=False),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
@@ -434,7 +439,8 @@ def parse_command(encoded: bytes) -> ParsedCommand:
         raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
     if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations) or (finds_anchor and step is not None):
         raise UnknownCommand("the command has parts that this version does not know")
-    fingerprint = xxh3_64_digest(encoded[start:])
+    is_guarded = len(operations) > 1 and operations[1][0] == GUARD
+    fingerprint = operations[1][2] if is_guarded else xxh3_64_digest(encoded[start:])
     command = ParsedCommand(
         request_id,
         anchor_ms,

@@ -22,7 +22,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
 )
 
 from ..storage.engine import WriteBatch
-from .branches import NO_EFFECT, Branches
+from .branches import NO_EFFECT, OUTDATED, Branches, GuardFailed
 from .claims import StoredClaims
 from .dedupe import DedupeTable, storable
 from .encoding import (
@@ -167,6 +167,8 @@ class Transactions:
             if otherwise:
                 self._state.ParseFromString(before)
                 self._try_branch(otherwise, report.otherwise, staged)
+        except GuardFailed:
+            report.then.refusal = report.otherwise.refusal = OUTDATED
         finally:
             self._state.ParseFromString(before)
         return report

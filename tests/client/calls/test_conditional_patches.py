@@ -72,7 +72,7 @@ async def test_the_filter_reads_numbers_and_zones_as_a_query_does(client):
     shop, noon = client.namespace("s/").with_codec("json"), datetime(2026, 6, 1, 12, tzinfo=UTC)
     await shop.set("1", {"price": "19.90", "at": "2026-06-01T13:30:00"})
     dear, not_late = {"price": {"$gt": 10}}, {"at": {"$not": {"$gt": noon}}}
-    with pytest.raises(ConditionNotMet):
+    with pytest.raises(ConditionNotMet, match="the record does not match the filter"):
         await shop.patch("1", {"a": 1}, if_matches=dear)
     with pytest.raises(Conflict, match=r"\$zone"):
         await shop.patch("1", {"a": 1}, if_matches=not_late)

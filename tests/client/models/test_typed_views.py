@@ -1,5 +1,6 @@
 """A view with `Codec.json(Model)` follows the rules of a collection, and other codecs use no fields."""
 
+import asyncio
 import json
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
@@ -296,9 +297,6 @@ async def test_a_comparison_judges_the_object_in_the_step_that_writes(stored, na
         for failing in (entering("!="), entering("==", Compare("1", exists=False))):
             done = await failing.otherwise(Get("1")).commit()
             assert (done.succeeded, [each.key for each in done.results]) == (False, [b"1"])
-        for refused in (entering().otherwise(Delete("1")).commit, partial(entering().commit, request_id=b"once" * 4)):
-            with pytest.raises(ModelMismatch, match="the client must compare it"):
-                await refused()
         assert (await keys_of(doors.scan()), (await entering().commit()).succeeded) == (b"1", True)
         await doors.delete("2")
         commit = AsyncTransaction.commit
@@ -311,13 +309,72 @@ async def test_a_comparison_judges_the_object_in_the_step_that_writes(stored, na
         monkeypatch.setattr(AsyncTransaction, "commit", then_replace)
         assert ((await entering().commit()).succeeded, await keys_of(doors.scan())) == (False, b"1")
 
-        async def after_replace(self, **options):
-            await client.set("v/1", stored)
+
+@pytest.mark.parametrize("request_id", [None, b"once" * 4], ids=["no ID", "ID"])
+@pytest.mark.parametrize("written", ["{1}/", "elsewhere/"], ids=["one partition", "several"])
+@pytest.mark.parametrize(
+    ("name", "value", "before", "between", "succeeded"),
+    [
+        pytest.param("state", "open", '{"state": "shut"}', "{}", True, id="default"),
+        pytest.param("state", "open", None, "{}", True, id="created"),
+        pytest.param("state", "open", "{}", None, False, id="deleted"),
+        pytest.param("owner", "ann", '{"owner": "bob"}', '{"owner": "Ann"}', True, id="validator"),
+        pytest.param("owner", "", '{"owner": ""}', '{"owner": "Ann"}', False, id="validator fails"),
+    ],
+)
+@pytest.mark.ci_variants("default-several-ID", "deleted-one partition-no ID", "validator-one partition-ID")
+@virtual_time
+async def test_a_write_between_the_read_and_the_commit_cannot_change_the_branch(
+    name, value, before, between, succeeded, written, request_id, monkeypatch
+):
+    """A program without the model replaces the compared record. The right branch runs, and only once for an ID."""
+    async with client_of(1) as client:
+        doors, commit, pending = view_of(client, Door), AsyncTransaction.commit, [between]
+
+        async def store(stored):
+            await (client.delete("v/{1}") if stored is None else client.set("v/{1}", stored))
+
+        async def after_a_write(self, **options):
+            if pending:
+                await store(pending.pop())
             return await commit(self, **options)
 
-        monkeypatch.setattr(AsyncTransaction, "commit", after_replace)
-        with pytest.raises(ModelMismatch, match="the wrong branch"):
-            await entering().otherwise(Set("3", Door())).commit()
+        await store(before)
+        monkeypatch.setattr(AsyncTransaction, "commit", after_a_write)
+        # The wrong branch would be refused, and that must not become the outcome either.
+        right, wrong = Set(written + "right", Door(), if_absent=True), Delete(written + "wrong", if_version=1)
+        entering = doors.transact().when(CompareField("{1}", name, "==", value))
+        entering.then(right if succeeded else wrong).otherwise(wrong if succeeded else right)
+        done = await entering.commit(request_id=request_id)
+        assert (done.succeeded, done.results) == (succeeded, ((await doors.get(written + "right")).version,))
+        if request_id:
+            await store(before)
+            assert await entering.commit(request_id=request_id) == done
+
+
+@virtual_time
+async def test_an_id_survives_a_record_that_the_nodes_misread():
+    async with client_of(1) as client:
+        doors = view_of(client, Door)
+        await client.set("v/1", "{}")
+        widening = doors.transact().when(CompareField("1", "width", "<", 2)).then(Set("1", Door(width=2)))
+        done = await widening.commit(request_id=b"once")
+        assert (done.succeeded, await widening.commit(request_id=b"once")) == (True, done)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "value", "attempts_max"), [("state", "shut", 20), ("owner", "ann", 200)])
+@virtual_time
+async def test_rivals_for_a_compared_record_all_commit(name, value, attempts_max, monkeypatch):
+    """Only a validator makes them try again, because the nodes can't tell which writes keep its result."""
+    async with client_of(1) as client:
+        doors, commit, attempts = view_of(client, Door), AsyncTransaction.commit, []
+        await doors.set("1", Door())
+        monkeypatch.setattr(AsyncTransaction, "commit", lambda it: attempts.append(it) or commit(it))
+        counting = doors.transact().when(CompareField("1", name, "==", value)).otherwise(Set("1", Door()))
+        outcomes = await asyncio.gather(*(counting.commit() for _ in range(20)))
+        assert len({each.results for each in outcomes if not each.succeeded}) == 20
+        assert len(attempts) <= attempts_max
 
 
 @virtual_time

@@ -5,7 +5,7 @@ from support.small_cluster import small_cluster
 from support.transacting import transact
 from support.virtual_time import virtual_time
 
-from ringhold.api.errors import InvalidRequest
+from ringhold.api.errors import ConditionNotMet, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
 SCALARS = (
@@ -19,6 +19,17 @@ ORDER = ("LESS", "EQUAL", "GREATER", "LESS_OR_EQUAL", "GREATER_OR_EQUAL", "NOT_E
 
 def scalar(choices: Choices) -> bytes:
     return choices.octets() if choices.byte() % 4 == 3 else choices.pick(SCALARS)
+
+
+async def check_judgment(cluster, basis: dict[str, str], basis_holds: bool, choices: Choices) -> None:
+    """A judgment has the caller's answer if its basis holds, and is refused otherwise."""
+    holds = choices.byte() % 2 == 1
+    when = [{"key": b"k", "judgment": {"relation": basis, "holds": holds, "if_relation": basis}}]
+    try:
+        answer = (await transact(cluster, when=when)).succeeded
+    except ConditionNotMet:
+        answer = None
+    assert answer == (holds if basis_holds else None)
 
 
 @virtual_time
@@ -37,6 +48,8 @@ async def check(data: bytes) -> None:
                 answers.append((await transact(cluster, when=when)).succeeded)
             except InvalidRequest:
                 answers.append(None)
+        if answers[0] is not None:
+            await check_judgment(cluster, {**relation, "operator": "OPERATOR_LESS"}, answers[0], choices)
         less, equal, greater, at_most, at_least, differs = answers
         assert not (equal and differs)
         if less is not None:

@@ -49,7 +49,9 @@ def operation(choices: Choices) -> bytes:
         operations.encode_increment(key, 1, condition),
         operations.encode_delete(key, condition),
         operations.encode_touch(key, number % 40),
-        operations.encode_operation(operations.READ, key),
+        operations.encode_operation(operations.READ, key)
+        if number % 4
+        else operations.encode_operation(operations.GUARD, key, bytes(8)),
         operations.encode_operation(operations.CHECK, key, condition=condition),
         operations.encode_operation(operations.COMPARE_NUMBER, key, bytes([number % 8]) + b"7"),
         operations.encode_patch(key, b"\x01" + bytes(4) + b"{}"),

@@ -22,6 +22,7 @@ from ringhold.node.state.statemachine.catalog import INDEX_COMMAND, parse_index_
 from ringhold.node.state.statemachine.operations import (
     CONDITIONAL,
     FIT_HISTORY,
+    GUARD,
     LEADER_KINDS,
     parse_command,
 )
@@ -147,7 +148,7 @@ def needed_level(group: int, command: bytes) -> int:
         return decode_change(command).feature_level or OLD_LEVEL
     if command.startswith(INDEX_COMMAND):
         return 10 if parse_index_command(command).tracks_scalars else OLD_LEVEL
-    levels = {FIT_HISTORY: 10}
+    levels = {FIT_HISTORY: 10, GUARD: 10}
     kinds = [kind & ~CONDITIONAL for kind, _, _ in parse_command(command).operations]
     return max((levels.get(kind, OLD_LEVEL) for kind in kinds), default=OLD_LEVEL)
 

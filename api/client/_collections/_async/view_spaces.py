@@ -6,9 +6,10 @@ If the kind is a model, the view runs the code of collections, after view_notati
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from dataclasses import fields as dataclass_fields
 from functools import cached_property
+from hashlib import blake2b
 from itertools import groupby
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Literal, Self, get_origin
@@ -17,16 +18,22 @@ import msgspec
 from typing_extensions import is_typeddict
 
 from ringhold.api.errors import AccessDenied, Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.arguments import Duration
 from ringhold.core.language.documents.relations import field_relates
 from ringhold.core.language.values.paths import names_of
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.transactions import Operator
+from ringhold.ring.feature_levels import JUDGMENTS_LEVEL
 
+from ..._async import timers
 from ..._async.iterators import AsyncMatches
 from ..._async.key_spaces import AsyncKeySpace, IndexForm, Options
 from ..._async.queries import AsyncQuery
 from ..._async.sender import sender_of
 from ..._async.transact import AsyncTransaction
 from ..._async.transaction_queries import TransactionSelection
+from ..._core.conflicts import conflict_pauses
 from ..._core.declared_indexes import field_texts
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.record_changes import patched_value
@@ -44,6 +51,7 @@ from ...operations import (
     Patch,
     QueryOptions,
     branch_of,
+    comparison_of,
     relation_of,
 )
 from ...results import Match, Record, TransactionResult
@@ -85,10 +93,13 @@ if TYPE_CHECKING:
 JSON_TYPES = (Any, object, dict, list, str, int, float, bool, NoneType, Literal)
 RELATIONS = {"<": "$lt", "<=": "$lte", ">": "$gt", ">=": "$gte", "==": "$eq", "!=": "$ne"}
 AS_STORED = 'To work with what is stored, make this call on with_codec("json")'
-MISREAD = (
-    "is stored otherwise than the model shows it, as with a default, so the client must compare it. That rules out "
-    "a request_id and an `otherwise` that writes: use transaction(), or store the record again with update()"
+OPPOSITES: Mapping[str, Operator] = {"<": ">=", "<=": ">", ">": "<=", ">=": "<", "==": "!=", "!=": "=="}
+NEEDS_JUDGMENTS = (
+    "the client must compare this field, because of a default, a validator or another spelling. With a request_id or "
+    "an `otherwise` that writes, that needs a cluster of this release: run `ringhold cluster upgrade`, or use "
+    f"transaction(). {AS_STORED}"
 )
+KEEPS_CHANGING = "other writes keep changing a compared record; nothing was changed"
 NO_VERSION = 2**63 - 1
 """No record has it, so a comparison with it fails until the client has seen the record."""
 
@@ -151,18 +162,22 @@ class DoubtfulComparison:
             raise self.field.error(f"has several types, and {format_key(record.key)} is in doubt: use transaction()")
         return holds
 
+    def judgment(self, record: Record | None) -> kv_pb2.Comparison:
+        """The model's verdict on a record, together with what the nodes must find for it to be still right.
 
-def misjudged(comparisons: Sequence[DoubtfulComparison], records: Sequence[Any]) -> FieldDescriptor | None:
-    """Returns a field because of which the nodes judge the comparisons, taken together, otherwise than the model."""
-    if any(each is None for each in records):
-        return None
-    verdicts = [
-        (each.field, each.holds_for(it), holds_on_nodes(each.sent, it.value))
-        for each, it in zip(comparisons, records, strict=True)
-    ]
-    if not all(by_model or by_nodes for _, by_model, by_nodes in verdicts):
-        return None
-    return next((field for field, by_model, by_nodes in verdicts if by_model != by_nodes), None)
+        If the nodes can read the field, the verdict outlasts the writes that leave it true. Otherwise it is only
+        good for this version.
+        """
+        holds = record is not None and self.holds_for(record)
+        judgment = kv_pb2.Judgment(relation=relation_of(self.sent), holds=holds)
+        proof = self.sent if holds else replace(self.sent, operator=OPPOSITES[self.sent.operator])
+        if record is None:
+            judgment.if_condition.absent = True
+        elif self.wanted.doubts is not None and holds_on_nodes(proof, record.value):
+            judgment.if_relation.CopyFrom(relation_of(proof))
+        else:
+            judgment.if_condition.version = record.version
+        return kv_pb2.Comparison(key=comparison_of(self.sent).key, judgment=judgment)
 
 
 class ViewKeys(CollectionKeys):
@@ -391,29 +406,36 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
             return await whole.commit(**options)
         is_always_in_doubt = any(each.wanted.doubts is None for each in doubtful.values())
         if whole._writes_otherwise or (is_always_in_doubt and options.get("request_id") is not None):
-            return await self._commit_once(whole, list(doubtful.values()), options)
+            return await self._commit_judged(whole, doubtful, options)
         return await self._commit_in_doubt(whole, doubtful, options)
 
-    async def _commit_once(
-        self, whole: AsyncTransaction, doubtful: Sequence[DoubtfulComparison], options: Options
+    async def _commit_judged(
+        self, whole: AsyncTransaction, doubtful: Mapping[int, DoubtfulComparison], options: Options
     ) -> TransactionResult:
-        """Leaves the choice of the branch to the nodes, unless they misjudge the records as they are now.
+        """Reads the compared records, and commits with the client's verdicts until none of them is outdated.
 
-        A condition on versions can't guard an `otherwise`, which runs just when it fails. So the branch reads the
-        records again, which shows whether a program without the model has replaced one in between.
+        An outdated verdict refuses the whole transaction. The comparisons of `_commit_in_doubt` would instead run
+        `otherwise`, and their versions would make the repetition of a request_id another request.
         """
-        keys = [each.sent.key for each in doubtful]
-        if field := misjudged(doubtful, await self.client.get_many(keys, timeout=options.get("timeout"))):
-            raise field.error(MISREAD)
-        reads = list(map(Get, keys))
-        done = await whole._variant({}, reads, reads).commit(**options)
-        try:
-            if field := misjudged(doubtful, done.results[: len(reads)]):
-                raise field.error("was replaced during the commit, so the wrong branch may have been executed")
-        except ModelMismatch as error:
-            error.add_note(f"the transaction has been executed, with succeeded={done.succeeded}")
-            raise
-        return TransactionResult(done.succeeded, done.results[len(reads) :])
+        sender, timeout = sender_of(self.client), options.get("timeout")
+        deadline, pauses = now_s() + sender.core.call_timeout_s(timeout), conflict_pauses()
+        while True:
+            records = await self.client.get_many([each.sent.key for each in doubtful.values()], timeout=timeout)
+            judgments = {at: each.judgment(it) for (at, each), it in zip(doubtful.items(), records, strict=True)}
+            try:
+                return await whole._variant(judgments).commit(**options)
+            except RingholdError as error:
+                # A node of 0.12.0 takes a judgment for an empty condition.
+                is_unknown = error.reason in (Reason.FEATURE_NOT_ENABLED, Reason.CONDITION_INVALID)
+                if is_unknown and sender.feature_level() < JUDGMENTS_LEVEL:
+                    path = next(iter(doubtful.values())).field.path
+                    raise error_for(Reason.FEATURE_NOT_ENABLED, f"{path}: {NEEDS_JUDGMENTS}", error.details) from error
+                if "outdated" not in error.details:
+                    raise
+            if now_s() >= deadline:
+                raise error_for(Reason.TIMED_OUT, KEEPS_CHANGING)
+            await timers.sleep(next(pauses))
+            options = with_next_id(options)
 
     async def _commit_in_doubt(
         self, whole: AsyncTransaction, doubtful: Mapping[int, DoubtfulComparison], options: Options
@@ -429,9 +451,9 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         reads = [Get(each.sent.key) for each in doubtful.values()]
         while True:
             if versions and options.get("request_id") is not None:
-                raise doubtful[min(versions)].field.error(MISREAD)
-            verdicts = {at: Compare(doubtful[at].sent.key, version=it) for at, it in versions.items()}
-            if (done := await whole._variant(verdicts, (), reads).commit(**options)).succeeded:
+                return await self._commit_judged(whole, doubtful, with_next_id(options))
+            verdicts = {at: comparison_of(Compare(doubtful[at].sent.key, version=it)) for at, it in versions.items()}
+            if (done := await whole._variant(verdicts, reads).commit(**options)).succeeded:
                 return done
             records, results = done.results[: len(reads)], done.results[len(reads) :]
             misread = {}
@@ -443,7 +465,7 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
             if not misread:  # another comparison has failed
                 return TransactionResult(False, results)
             if now_s() >= deadline:
-                raise error_for(Reason.TIMED_OUT, "other writes keep changing a compared record; nothing was changed")
+                raise error_for(Reason.TIMED_OUT, KEEPS_CHANGING)
             versions |= misread
 
     def _doubtful(self, comparisons: Sequence[Any]) -> Iterator[tuple[int, DoubtfulComparison]]:
@@ -470,6 +492,17 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         except LOAD_ERRORS:
             return False
         return isinstance(members := parsed(stored), dict) and bool(members) and all(map(self._has_field, members))
+
+
+def with_next_id(options: Options) -> Options:
+    """The options for the attempt after one that has changed nothing.
+
+    The cluster remembers that outcome under its request_id, so the next attempt needs another. It derives from the
+    last, so that a repeated call follows the same chain of outcomes up to the attempt that was executed.
+    """
+    if (request_id := options.get("request_id")) is None:
+        return options
+    return {**options, "request_id": blake2b(request_id, digest_size=REQUEST_ID_BYTES, person=b"next attempt").digest()}
 
 
 def first_names(operation: Patch | CompareField) -> list[str]:

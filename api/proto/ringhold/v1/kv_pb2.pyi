@@ -885,18 +885,32 @@ class BatchResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[OperationResult, _Mapping]]] = ...) -> None: ...
 
 class Comparison(_message.Message):
-    __slots__ = ("key", "condition", "value", "relation", "read_token")
+    __slots__ = ("key", "condition", "value", "relation", "read_token", "judgment")
     KEY_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     RELATION_FIELD_NUMBER: _ClassVar[int]
     READ_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    JUDGMENT_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     condition: Condition
     value: bytes
     relation: Relation
     read_token: bytes
-    def __init__(self, key: _Optional[bytes] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., value: _Optional[bytes] = ..., relation: _Optional[_Union[Relation, _Mapping]] = ..., read_token: _Optional[bytes] = ...) -> None: ...
+    judgment: Judgment
+    def __init__(self, key: _Optional[bytes] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., value: _Optional[bytes] = ..., relation: _Optional[_Union[Relation, _Mapping]] = ..., read_token: _Optional[bytes] = ..., judgment: _Optional[_Union[Judgment, _Mapping]] = ...) -> None: ...
+
+class Judgment(_message.Message):
+    __slots__ = ("relation", "holds", "if_condition", "if_relation")
+    RELATION_FIELD_NUMBER: _ClassVar[int]
+    HOLDS_FIELD_NUMBER: _ClassVar[int]
+    IF_CONDITION_FIELD_NUMBER: _ClassVar[int]
+    IF_RELATION_FIELD_NUMBER: _ClassVar[int]
+    relation: Relation
+    holds: bool
+    if_condition: Condition
+    if_relation: Relation
+    def __init__(self, relation: _Optional[_Union[Relation, _Mapping]] = ..., holds: bool = ..., if_condition: _Optional[_Union[Condition, _Mapping]] = ..., if_relation: _Optional[_Union[Relation, _Mapping]] = ...) -> None: ...
 
 class ReadRanges(_message.Message):
     __slots__ = ("prefix", "hash_tag", "index", "index_id", "index_prefix", "edges", "digest", "examined", "examined_bytes")

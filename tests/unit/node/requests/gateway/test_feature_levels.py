@@ -11,7 +11,7 @@ from ringhold.api.errors import Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.filters.parsing import FIELD_OPERATORS
 from ringhold.node.state.statemachine.operations import INCREMENT, OPCODES
-from ringhold.ring.feature_levels import CONDITIONAL_PATCHES_LEVEL
+from ringhold.ring.feature_levels import CONDITIONAL_PATCHES_LEVEL, JUDGMENTS_LEVEL
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 
@@ -76,3 +76,20 @@ async def test_a_patch_with_a_filter_waits_for_its_level():
                 await call(request, deadline)
         (refused,) = (await gateway.batch(kv_pb2.BatchRequest(operations=[{"patch": fields}]), deadline)).results
         assert refused.error.reason == "FEATURE_NOT_ENABLED"
+
+
+@virtual_time
+async def test_a_judgment_waits_for_its_level():
+    """Then it repeats the request that has the plain relation, as a client of an earlier release sends it."""
+    relation = {"field": "a", "operator": "OPERATOR_EQUAL", "operand": "1"}
+    judged = [{"key": b"k", "judgment": {"relation": relation, "holds": True, "if_condition": {"version": 7}}}]
+    async with small_cluster("a") as cluster:
+        raised, cluster.topology = cluster.topology, replace(cluster.topology, feature_level=JUDGMENTS_LEVEL - 1)
+        rest = {"otherwise": [{"increment": {"key": b"n", "delta": 1}}], "request_id": b"once"}
+        with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+            await transact(cluster, when=judged, **rest)
+        first = await transact(cluster, when=[{"key": b"k", "relation": relation}], **rest)
+        cluster.topology = raised
+        again = await transact(cluster, when=judged, **rest)
+        assert (again.succeeded, again.results[0].increment.version) == (False, first.results[0].increment.version)
+        assert await value(cluster, b"n") == b"1"

@@ -99,7 +99,7 @@ def test_the_kinds_keep_their_numbers() -> None:
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
         "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH RESTORE "
         "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD DELETE_FILTERED EDIT STANDBY_STEP CHECK_RANGES NOTE "
-        "LIMIT_HISTORY FIT_HISTORY"
+        "LIMIT_HISTORY FIT_HISTORY GUARD"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}
