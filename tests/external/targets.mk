@@ -33,9 +33,9 @@ console-tools: ## Install what make console-test needs (Debian): chromium. Check
 	$(call install_missing,chromium:chromium)
 
 .PHONY: grpc-test
-grpc-test: installed grpc-tools ## The gRPC server under h2spec, gRPC's interop cases, grpclib, nginx, HAProxy and floods.
+grpc-test: installed grpc-tools ## The gRPC server under h2spec, gRPC's interop cases, grpclib, nginx, HAProxy and floods, and the quick start.
 	$(PYTEST) --timeout=900 tests/external/grpc/test_protocol.py tests/external/grpc/test_floods.py \
-		tests/external/grpc/test_grpclib.py tests/external/grpc/test_proxies.py
+		tests/external/grpc/test_grpclib.py tests/external/grpc/test_proxies.py tests/external/grpc/test_quick_start.py
 
 .PHONY: grpc-tools
 grpc-tools: ## Install what make grpc-test needs (Debian): HAProxy, nginx. Check Go.

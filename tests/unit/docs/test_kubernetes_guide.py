@@ -9,6 +9,7 @@ from external.kubernetes.manual import steps
 from external.kubernetes.reader import SCENES
 from support.kustomize import BUILD_TIMEOUT_S, MANIFESTS, ROOT, Resource, render, write_overlay
 from support.pods import Pod, of_kind, pods_of
+from support.quick_start import blocks_under
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(BUILD_TIMEOUT_S)]
 
@@ -48,6 +49,14 @@ def test_image_is_that_of_this_version() -> None:
     """The guide and the manifests use the same image."""
     (image,) = yaml.safe_load((MANIFESTS / "base" / "kustomization.yaml").read_text())["images"]
     assert set(re.findall(r"ringhold:(\d+\.\d+\.\d+)", GUIDE)) == {image["newTag"]}
+
+
+def test_the_quick_start_repeats_the_guide() -> None:
+    """So its image and its objects are checked here too."""
+    (install,) = blocks_under("Deploy it on Kubernetes", "sh")
+    connect, _ = blocks_under("Measure it with ghz", "sh")
+    assert install in GUIDE
+    assert connect in GUIDE
 
 
 def test_overlays_render(tmp_path: Path) -> None:
