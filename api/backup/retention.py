@@ -1,7 +1,7 @@
 """Lists the backups of a destination, and removes those that are no longer needed. Neither needs the key.
 
 Ages are checked against the cluster's log time, which a wrong clock does not advance: the writers, `prune` and a local
-directory may all share one wrong clock. docs/operate/backup.md#retention-delete-old-backups says what is kept, and
+directory may all share one wrong clock. docs/internals/backup.md#what-prune-keeps says what is kept, and
 docs/internals/backup.md#pins how `prune` avoids the backups that a restore is reading.
 """
 
