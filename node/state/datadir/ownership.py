@@ -4,6 +4,10 @@ A node's files are private, and a file that a command creates or replaces belong
 command of another user, such as root, would lock the node out. The *node's user* is the owner of the identity file,
 which every start replaces. The owner of the directory itself says less: a volume belongs to root, and a bind mount to a
 user of the host.
+
+Root may run the commands that change no data, which give any file that the engine replaces back to the node's user. If
+another user runs `recover` or `upgrade` through the files' group, the files that they create give the group the same
+access.
 """
 
 import os
