@@ -1,6 +1,10 @@
 """Runs the nodes of `serve --processes` as child processes: starts them, restarts them, and passes signals on.
 
 To an operator the supervisor looks like one node. See docs/operate/capacity-planning.md.
+
+It forwards a SIGTERM. With `--on-sigterm leave`, it also starts any process that is down, so that it can leave too, and
+stops all of them if the cluster refuses to release one. SIGINT, a closed terminal or a second SIGTERM stops all
+processes, even during a decommission. If the supervisor is killed, its processes die with it.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 Each node counts for itself, so a request needs no other node to be admitted. A bucket holds one second of its rate. A
 larger request is admitted too and leaves a debt, because it could never be made otherwise.
+
+Some bytes are known only after a write: its derived index entries, and the records that it patches or deletes. They are
+charged afterwards if they exceed 1 KiB. A transaction across partitions is charged only in that of its first key.
 """
 
 from collections.abc import Callable, Iterable
