@@ -230,7 +230,7 @@ async def test_the_scan_of_a_walk_notices_the_switch():
         async def unanswered(plan):
             return plan
 
-        plan = await gateway._planner.run(query, gateway._topology(), soon(node), unanswered)
+        plan = await gateway._planner.for_page(query, gateway._topology(), soon(node)).until_agreed(unanswered)
         await rebuilt(node)
         sweep = KeyWalk(scatter_gather=gateway._scatter_gather, selection=QuerySelection(plan), deadline=soon(node))
         with pytest.raises(CatalogDiffers):

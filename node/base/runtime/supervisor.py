@@ -48,11 +48,19 @@ class Supervisor:
         else:
             self._on_request_error(name, error)
 
-    def spawn_request(self, name: str, work: Coroutine[Any, Any, object], fail: Callable[[], None]) -> None:
-        """Run `work`, which answers a request. If it fails unexpectedly, `fail` must answer."""
-        task = asyncio.get_running_loop().create_task(work, name=name)
-        self._tasks[task] = None
-        task.add_done_callback(partial(self._request_ended, fail))
+    def spawn_request(
+        self, name: str, work: Coroutine[Any, Any, object], fail: Callable[[], None], *, eager_start: bool = False
+    ) -> None:
+        """Run `work`, which answers a request. If it fails unexpectedly, `fail` must answer.
+
+        With `eager_start`, as in asyncio, it runs within this call until it first waits.
+        """
+        task = asyncio.get_running_loop().create_task(work, name=name, eager_start=eager_start)
+        if task.done():
+            self._request_ended(fail, task)
+        else:
+            self._tasks[task] = None
+            task.add_done_callback(partial(self._request_ended, fail))
 
     def _request_ended(self, fail: Callable[[], None], task: asyncio.Task[object]) -> None:
         self._tasks.pop(task, None)

@@ -14,8 +14,8 @@ No result depends on any of this. See docs/internals/query-execution.md.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol, TypeVar
+from collections.abc import Sequence
+from typing import Protocol
 
 from ringhold.api.limits import KIB
 from ringhold.core.language.slicing import per_slice
@@ -31,8 +31,6 @@ GROUP_WORK = 2 * KIB
 
 REMEMBERED_MAX = 4_096
 """The size at which the memory of large queries is cleared. Each of them then begins as a small one, once."""
-
-Result = TypeVar("Result")
 
 
 class ReadStopped(Exception):
@@ -74,14 +72,8 @@ class QueryWeight:
         self._weight = 0.0  # of the reads that have ended, as a multiple of the largest small query
         self._heaviest = 0.0  # the largest weight that a leader has reported for the current read
 
-    async def run(
-        self,
-        spec: QuerySpec,
-        groups: Sequence[int],
-        read: Callable[[], Awaitable[Result]],
-        wait_s_max: float | None = None,
-    ) -> Result:
-        """Run a read of `spec`, after a turn if it needs one. `read` must use `budget` and `record` for each leader.
+    async def begin_read(self, spec: QuerySpec, groups: Sequence[int], wait_s_max: float | None = None) -> None:
+        """Wait for a turn, if a read of `spec` needs one. The read must use `budget` and `record` for each leader.
 
         Raises NoTurn if none comes within `wait_s_max`. The request must then end without another read.
         """
@@ -93,18 +85,18 @@ class QueryWeight:
         if is_large and not self._has_turn and self._lane.is_busy:
             await self._wait_for_turn(wait_s_max)
 
-        try:
-            result = await read()
-        except ReadStopped:
-            self._remember()
-            await self._wait_for_turn(wait_s_max)
-            result = await read()
+    async def wait_to_repeat(self, wait_s_max: float | None = None) -> None:
+        """After ReadStopped, wait for the turn with which the read is repeated. Raises as `begin_read`."""
+        if len(self._known_large) >= REMEMBERED_MAX:
+            self._known_large.clear()
+        self._known_large.add(self._identity())
+        await self._wait_for_turn(wait_s_max)
 
+    def end_read(self) -> None:
         self._weight += self._heaviest
         self._heaviest = 0.0
         if self._has_turn and self._weight <= 1:  # it has shrunk, or a leader's forecast was wrong
             self._known_large.discard(self._identity())
-        return result
 
     def budget(self, groups: int, groups_in_all: int) -> ReadBudget:
         """The budget of the leader that reads `groups` of the query's `groups_in_all` groups."""
@@ -128,11 +120,6 @@ class QueryWeight:
                 raise NoTurn from error
             raise
         self._has_turn = True
-
-    def _remember(self) -> None:
-        if len(self._known_large) >= REMEMBERED_MAX:
-            self._known_large.clear()
-        self._known_large.add(self._identity())
 
     def _identity(self) -> int:
         """A hash of what decides the work of the first read. It omits the id of a sort, which differs for each call."""

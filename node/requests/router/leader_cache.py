@@ -61,6 +61,8 @@ class LeaderCache:
         self._last_picked: dict[int, str] = {}
         self._relays: dict[str, str] = {}
         """For each leader that this node can't reach: a node that has named it, and so follows and reaches it."""
+        self.assignments: dict[range, dict[str, list[int]]] = {}
+        """The results of `by_leader` (scatter.py) for all partitions. Any news of another leader clears them."""
 
     def relay_to(self, leader: str) -> str | None:
         """A node that may reach a leader that this node can't reach. None if none is known."""
@@ -76,6 +78,7 @@ class LeaderCache:
 
         A moving group's previous nodes are included: one of them leads until a new replica has caught up.
         """
+        self.assignments.clear()
         moving = dict(topology.moving)
         self._replicas = {
             group: tuple(dict.fromkeys((*moving.get(group, ()), *topology.targets_of(group))))
@@ -99,8 +102,11 @@ class LeaderCache:
 
     def record_reply(self, group: int, leader: str, term: int, log_time_ms: int, now: float) -> None:
         """Record a reply of the leader. Its log time replaces the cached one, even if that was higher."""
-        if term >= self._leaders[group].term:
+        cached = self._leaders[group]
+        if term >= cached.term:
             self._leaders[group] = CachedLeader(leader, term, log_time_ms, now, now)
+            if leader != cached.leader:
+                self.assignments.clear()
 
     def follow_redirect(self, group: int, leader: str | None, term: int, now: float | None = None) -> bool:
         """Record the leader that a follower has named. Returns False if it named none, or in an older term.
@@ -111,6 +117,7 @@ class LeaderCache:
         if leader is None or term < cached.term:
             return False
         self._leaders[group] = replace(cached, leader=leader, term=term, learned_at=now)
+        self.assignments.clear()
         return True
 
     def update_from_replica(self, group: int, leader: str | None, term: int, now: float) -> None:
@@ -118,6 +125,7 @@ class LeaderCache:
 
         None if it knows none. Then the cached leader becomes a guess: it was deposed, or can't be reached.
         """
+        self.assignments.clear()
         cached = self._leaders.get(group)
         if cached is None:
             if leader is not None:
@@ -134,6 +142,7 @@ class LeaderCache:
         name each other as the leader could keep the third from being tried. Does nothing if the cached leader has
         changed meanwhile.
         """
+        self.assignments.clear()
         self._relays.pop(node, None)
         cached, replicas = self._leaders[group], self._replicas[group]
         last = self._last_picked.get(group, cached.leader)

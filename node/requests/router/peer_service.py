@@ -11,7 +11,7 @@ from ...cluster.peers.exchange import Respond, request_failed
 from .failures import PEER_ERRORS, to_failure
 
 PeerHandler: TypeAlias = Callable[[Request, Respond], Coroutine[Any, Any, None] | None]
-"""Calls `respond` once, now or later, or raises one of the PEER_ERRORS. A coroutine that it returns gets a task.
+"""Calls `respond` once, now or later, or raises one of the PEER_ERRORS. A coroutine that it returns begins at once.
 
 Reads and commands are too frequent for a task each. Other handlers are made by `at_once` and `in_task`.
 """
@@ -30,7 +30,8 @@ class PeerService:
             if kind not in self.handlers:  # the sender runs a later release
                 raise RingholdError("UNKNOWN_REQUEST", "this node does not know this kind of request")
             if (work := self.handlers[kind](request, respond)) is not None:
-                self._supervisor.spawn_request(f"{kind} of a peer", work, lambda: respond(request_failed()))
+                name = f"{kind} of a peer"
+                self._supervisor.spawn_request(name, work, lambda: respond(request_failed()), eager_start=True)
         except PEER_ERRORS as error:
             respond(Reply(failure=to_failure(error)))
 

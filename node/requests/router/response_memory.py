@@ -7,8 +7,7 @@ fits. If too many need more, all but the oldest are refused.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from typing import Self
 
 from ringhold.api.errors import Overloaded, Reason
 from ringhold.api.limits import KIB
@@ -24,12 +23,19 @@ OVERDRAFT = 2
 
 
 class ResponseReservation:
-    """What one request holds of a `ResponseMemory`."""
+    """What one request holds of a `ResponseMemory`, while it is in this context."""
 
-    def __init__(self, memory: "ResponseMemory", reserved: int) -> None:
+    def __init__(self, memory: "ResponseMemory") -> None:
         self._memory = memory
-        self.counted = reserved
+        self.counted = 0
         self.size = 0
+
+    async def __aenter__(self) -> Self:
+        await self._memory.reserve(self)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._memory.finish(self)
 
     def add(self, size: int) -> None:
         """Count records that the request keeps until it ends. Raises Overloaded; then it must drop them."""
@@ -45,18 +51,32 @@ class ResponseMemory:
         self._bytes_max = bytes_max
         self._expected = self._expected_min = expected_bytes_min
         self._running: dict[ResponseReservation, None] = {}
-        self._waiting: deque[asyncio.Future[ResponseReservation]] = deque()
+        self._waiting: deque[tuple[asyncio.Future[None], ResponseReservation]] = deque()
         self.bytes = 0
 
-    @asynccontextmanager
-    async def enter(self) -> AsyncIterator[ResponseReservation]:
-        """Reserve memory for one request. Raises Overloaded if there is none within `WAIT_S_MAX`."""
-        reservation = await self._wait() if self._waiting or self.bytes >= self._bytes_max else self._admit()
+    def enter(self) -> ResponseReservation:
+        """The context that reserves memory for one request. Raises Overloaded if there is none within `WAIT_S_MAX`."""
+        return ResponseReservation(self)
+
+    async def reserve(self, reservation: ResponseReservation) -> None:
+        if not self._waiting and self.bytes < self._bytes_max:
+            self._admit(reservation)
+            return
+        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.append((turn, reservation))
+        timer = asyncio.get_running_loop().call_later(WAIT_S_MAX, end_waiting, turn)
         try:
-            yield reservation
+            await turn
+        except asyncio.CancelledError:
+            if reservation in self._running:
+                self._release(reservation)
+            raise
         finally:
-            self._expected = max(self._expected_min, reservation.size, int(self._expected * EXPECTED_DECAY))
-            self._release(reservation)
+            timer.cancel()
+
+    def finish(self, reservation: ResponseReservation) -> None:
+        self._expected = max(self._expected_min, reservation.size, int(self._expected * EXPECTED_DECAY))
+        self._release(reservation)
 
     def grow(self, reservation: ResponseReservation) -> None:
         """Count what a request has added beyond its reservation. Raises Overloaded."""
@@ -68,34 +88,22 @@ class ResponseMemory:
             raise no_room()
         self.bytes, reservation.counted = grown, reservation.size
 
-    async def _wait(self) -> ResponseReservation:
-        turn: asyncio.Future[ResponseReservation] = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
-        timer = asyncio.get_running_loop().call_later(WAIT_S_MAX, end_waiting, turn)
-        try:
-            return await turn
-        except asyncio.CancelledError:
-            if turn.done() and not turn.cancelled() and turn.exception() is None:
-                self._release(turn.result())
-            raise
-        finally:
-            timer.cancel()
-
-    def _admit(self) -> ResponseReservation:
-        reservation = ResponseReservation(self, self._expected)
+    def _admit(self, reservation: ResponseReservation) -> None:
+        reservation.counted = self._expected
         self._running[reservation] = None
         self.bytes += reservation.counted
-        return reservation
 
     def _release(self, reservation: ResponseReservation) -> None:
         del self._running[reservation]
         self.bytes -= reservation.counted
-        while self._waiting and (self.bytes < self._bytes_max or self._waiting[0].done()):
-            if not (turn := self._waiting.popleft()).done():
-                turn.set_result(self._admit())
+        while self._waiting and (self.bytes < self._bytes_max or self._waiting[0][0].done()):
+            turn, waiting = self._waiting.popleft()
+            if not turn.done():
+                self._admit(waiting)
+                turn.set_result(None)
 
 
-def end_waiting(turn: "asyncio.Future[ResponseReservation]") -> None:
+def end_waiting(turn: asyncio.Future[None]) -> None:
     if not turn.done():
         turn.set_exception(no_room())
 

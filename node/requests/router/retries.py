@@ -222,6 +222,16 @@ class LostReplicas:
         lost = self._lost(group)
         return lost.issuperset(self._leader_cache.replicas(group)) and self._leader_cache.leader(group) in lost
 
+    def avoided_in(self, assigned: Mapping[str, Sequence[int]]) -> Mapping[str, Sequence[int]]:
+        """The groups by node, with each whose replica there is lost moved to another node."""
+        if not self._reported:
+            return assigned
+        moved: dict[str, list[int]] = {}
+        for node, groups in assigned.items():
+            for group in groups:
+                moved.setdefault(self.pick_other_replica(group, node), []).append(group)
+        return {node: sorted(groups) for node, groups in moved.items()}
+
     def pick_other_replica(self, group: int, node: str) -> str:
         """Return `node`, or, if its replica is lost, another node whose replica is not known to be lost."""
         if group not in self._reported or node not in (lost := self._lost(group)):

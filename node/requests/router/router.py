@@ -324,6 +324,7 @@ class Router:
     def record_refusals(self, node: str, leaders: Mapping[int, str | None]) -> None:
         """Record the leaders that `node` named for the groups it refused, unless the cached leader has changed."""
         for group, leader in sorted(leaders.items()):
+            self.leader_cache.assignments.clear()
             cached = self.leader_cache.get(group)
             if cached.leader != node:  # another request has learned something newer
                 continue

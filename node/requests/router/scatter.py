@@ -2,8 +2,8 @@
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
-from typing import TypeAlias
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from typing import Any, TypeAlias
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.ring.topology import SYSTEM_GROUP
@@ -16,16 +16,51 @@ Refusals: TypeAlias = Mapping[int, str | None]
 """The groups for which a node has not answered, each with the leader that it has named, if any."""
 
 
-class Question(ABC):
-    """What `ask_leaders` asks of groups. A subclass builds the requests and gathers the answers.
+class Rounds:
+    """Asks groups in *rounds* until all have answered. `missing` are those that have not, after `count` rounds.
 
-    is_stale: any replica may answer, so a refusal says nothing about the leader.
-    allows_partial: the caller prefers an incomplete answer to waiting for a slow node.
-    first_backoff: the number of failures that the first pause counts; see `RetryPolicy.pause`.
+    The caller sends the requests of a round through `ask`, and then asks again if `pause` allows that. `first_backoff`
+    is the number of failures that the first pause counts; see `RetryPolicy.pause`.
     """
 
-    is_stale = False
-    allows_partial = False
+    def __init__(self, router: Router, groups: Sequence[int], *, deadline: float, first_backoff: int) -> None:
+        self.missing = groups
+        self.count = 0
+        self.timeout_s = router.retry_policy.timeout_s(deadline)
+        """The time that each node gets in the next round."""
+        self._router = router
+        self._deadline = deadline
+        self._first_backoff = first_backoff
+        self._unanswered = 0
+
+    async def ask(self, of_nodes: Iterable[Coroutine[Any, Any, Refusals]]) -> None:
+        """Run one round, in which the nodes are asked concurrently, and in this order. Raises the first error."""
+        loop, clock = asyncio.get_running_loop(), self._router.clock
+        began_at = clock.now()
+        asking = [loop.create_task(each, eager_start=True) for each in of_nodes]
+        try:
+            refused = set[int]().union(*await asyncio.gather(*asking))
+        except BaseException:
+            for each in asking:  # they would go on working in vain
+                each.cancel()
+            raise
+        self.missing = [group for group in self.missing if group in refused] if refused else ()
+        self.count += 1
+        self._unanswered += clock.now() - began_at >= 0.9 * self.timeout_s
+
+    async def pause(self, retry_until: float) -> bool:
+        """Wait before the next round. Returns False if it could not begin by `retry_until`, or is hopeless."""
+        policy = self._router.retry_policy
+        if self.count >= CUT_OFF_ATTEMPTS and self._router.is_cut_off():
+            return False
+        may_retry = await policy.pause(self._first_backoff + self.count - 1, retry_until)
+        self.timeout_s = policy.timeout_s(self._deadline, self._unanswered)  # or a slow node would only ever begin
+        return may_retry
+
+
+class Question(ABC):
+    """What `ask_leaders` asks of groups. A subclass builds the requests and gathers the answers."""
+
     first_backoff = 0
 
     def __init__(self, router: Router) -> None:
@@ -43,15 +78,11 @@ class Question(ABC):
     def take(self, node: str, groups: Sequence[int], reply: Reply, /) -> Refusals:
         """Keep the answer of another node."""
 
-    def is_pending(self, _reply: Reply, /) -> bool:
-        """Whether the node is still working on its answer, and must be asked again. `take` gets only the last reply."""
-        return False
-
     def fail(self, _node: str, groups: Sequence[int], _error: Exception, /) -> Refusals:
         """Handle a node that has not answered. Raising the error ends the question."""
         return dict.fromkeys(groups)
 
-    def assign(self, groups: Sequence[int]) -> dict[str, list[int]]:
+    def assign(self, groups: Sequence[int]) -> Mapping[str, Sequence[int]]:
         """The groups for each node of the next round, in the order of asking."""
         return by_leader(self.router, groups)
 
@@ -62,28 +93,13 @@ class Question(ABC):
 
 async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: float, retry_until: float) -> list[int]:
     """Ask in rounds, the last begun by `retry_until` and ended by `deadline`. Returns the groups without an answer."""
-    policy, clock = question.router.retry_policy, question.router.clock
-    missing, rounds, unanswered = list(groups), 0, 0
-    while missing:
-        began_at, timeout_s = clock.now(), policy.timeout_s(deadline, unanswered)
-        asking = [
-            asyncio.ensure_future(ask_node(question, node, some, timeout_s, deadline))
-            for node, some in question.assign(missing).items()
-        ]
-        try:
-            refused = set[int]().union(*await asyncio.gather(*asking))
-        finally:
-            for each in asking:  # if one has raised, the others would go on working in vain
-                each.cancel()
-        missing, rounds = [group for group in missing if group in refused], rounds + 1
-        unanswered += clock.now() - began_at >= 0.9 * timeout_s  # more time, or a slow node would only ever begin
-        if not missing or question.gives_up(missing, rounds):
+    rounds = Rounds(question.router, groups, deadline=deadline, first_backoff=question.first_backoff)
+    while rounds.missing:
+        assigned = question.assign(rounds.missing).items()
+        await rounds.ask([ask_node(question, node, some, rounds.timeout_s, deadline) for node, some in assigned])
+        if not rounds.missing or question.gives_up(rounds.missing, rounds.count) or not await rounds.pause(retry_until):
             break
-        if rounds >= CUT_OFF_ATTEMPTS and question.router.is_cut_off():
-            break
-        if not await policy.pause(question.first_backoff + rounds - 1, retry_until):
-            break
-    return missing
+    return list(rounds.missing)
 
 
 async def ask_node(
@@ -98,17 +114,12 @@ async def ask_node(
         if node == router.node_id:
             refusals = await question.ask_here(groups)
         else:
-            led = None if question.is_stale or question.allows_partial else groups  # neither needs a slow node
-            while True:
-                request = router.timings.prepare(question.request(groups), deadline)
-                reply = await router.request(node, groups[0], request, timeout_s, deadline, led=led)
-                if not question.is_pending(reply) or router.clock.now() >= deadline:
-                    break
+            request = router.timings.prepare(question.request(groups), deadline)
+            reply = await router.request(node, groups[0], request, timeout_s, deadline, led=groups)
             refusals = question.take(node, groups, reply)
     except PEER_ERRORS as error:
         refusals = question.fail(node, groups, error)
-    if not question.is_stale:
-        router.record_refusals(node, refusals)
+    router.record_refusals(node, refusals)
     return refusals
 
 
@@ -123,14 +134,21 @@ class Reachability(dict[str, bool]):
         return is_reachable
 
 
-def by_leader(
-    router: Router, groups: Sequence[int], redirect: Callable[[int, str], str] = lambda _, leader: leader
-) -> dict[str, list[int]]:
-    """The groups by their presumed leaders. `redirect` may name another node for a group."""
+def by_leader(router: Router, groups: Sequence[int]) -> Mapping[str, Sequence[int]]:
+    """The groups by their presumed leaders.
+
+    Every query needs this for the range of all partitions, so that result is kept until a leader changes. An outdated
+    one would cost a further round, but can't make an answer stale: each leader checks its leases.
+    """
+    assignments = router.leader_cache.assignments
+    if isinstance(groups, range) and (kept := assignments.get(groups)) and all(map(router.is_reachable, kept)):
+        return kept
     assigned: dict[str, list[int]] = {}
     is_reachable = Reachability(router).__getitem__
     for group in groups:
-        assigned.setdefault(redirect(group, router.pick_target(group, is_reachable)), []).append(group)
+        assigned.setdefault(router.pick_target(group, is_reachable), []).append(group)
+    if isinstance(groups, range):
+        assignments[groups] = assigned
     return assigned
 
 

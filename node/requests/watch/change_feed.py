@@ -47,7 +47,7 @@ class HistoryQuestion(Question):
         self.asked: list[int] = []
         """The groups in the order of the requests that they answered or last got, whichever reply arrives first."""
 
-    def assign(self, groups: Sequence[int]) -> dict[str, list[int]]:
+    def assign(self, groups: Sequence[int]) -> Mapping[str, Sequence[int]]:
         assigned = super().assign(groups)
         self.asked = [*filter(self.answers.__contains__, self.asked), *chain(*assigned.values())]
         return assigned

@@ -12,6 +12,7 @@ fields (scalar_fields.py).
 import re
 from bisect import bisect_left
 from collections.abc import Iterable, MutableSequence, Sequence
+from typing import NamedTuple
 
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, SurveyStep
@@ -86,26 +87,37 @@ def _names_on_paths(definition: IndexDefinition) -> set[bytes]:
     return {name.encode() for field in definition.fields for step in field.steps for name in step.member_names}
 
 
+class FieldFacts(NamedTuple):
+    """What kinds of records the indexes of one partition have had. A branch that was undone leaves them too careful."""
+
+    arrays: frozenset[int] | None
+    """The numbers of the array fields; None until the survey is done."""
+    nested: frozenset[int] | None
+    """The ids of the indexes with entries from nested arrays; None until their survey is done."""
+    gapless: frozenset[int]
+    """The ids of the indexes without gaps."""
+    scalar: frozenset[int]
+    """The numbers of the fields in which no record has had an array or NaN."""
+
+
+UNKNOWN_FACTS = FieldFacts(None, None, frozenset(), frozenset())
+
+
 class ArrayFields:
     """The array fields of one partition. A *survey* reads the old records; writes are noted once it has begun."""
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
-        self.known: frozenset[int] | None = None
-        """The field numbers; None until the survey is done. It may include fields from a branch that was undone."""
-        self.nested: frozenset[int] | None = None
-        """The ids of the indexes with entries from nested arrays; None until their survey is done."""
-        self.gapless: frozenset[int] = frozenset()
-        """The ids of the indexes without gaps. It may lack some after a branch was undone."""
-        self.scalar: frozenset[int] = frozenset()
-        """The numbers of the scalar fields. It may lack some after a branch was undone."""
         self._publish()
 
     def _publish(self) -> None:
-        self.known = frozenset(self._state.array_fields) if self._state.survey == DONE else None
-        self.nested = frozenset(self._state.nested_indexes) if self._state.nesting_survey == DONE else None
-        self.gapless = frozenset(self._state.gapless_indexes)
-        self.scalar = frozenset(self._state.scalar_fields)
+        state = self._state
+        self.facts = FieldFacts(
+            arrays=frozenset(state.array_fields) if state.survey == DONE else None,
+            nested=frozenset(state.nested_indexes) if state.nesting_survey == DONE else None,
+            gapless=frozenset(state.gapless_indexes),
+            scalar=frozenset(state.scalar_fields),
+        )
 
     def set_gapless(self, index_ids: Iterable[int]) -> None:
         self._state.gapless_indexes[:] = sorted(index_ids)

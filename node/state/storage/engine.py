@@ -201,7 +201,7 @@ class Engine(Reader, Protocol):
         """
 
     def snapshot(self) -> EngineView:
-        """Open a view of the current state."""
+        """Open a view of the current state. That is cheap: it holds on to its rows only from the next write on."""
 
     async def checkpoint(self, path: Path) -> None:
         """Write a durable copy of the engine, which can be opened itself, into the new directory `path`.

@@ -66,7 +66,6 @@ RARE_PATHS = (
     "page merged from truncated results",
     "partial page",
     "support outlived its epoch",
-    "queries shared a pass",
     "query retried",
     "ReadIndex round confirmed",
     "redirect",
@@ -183,7 +182,6 @@ def counting_paths() -> Iterator["Counter[str]"]:
         (seams.COVERAGE_MERGE_PAGE, count_cut_answers),
         (seams.ROUTING_SETTLED_PARTITION, partial(count_results, "first attempt at a settled leader")),
         (seams.PAGE_CALLS_MERGE_PARTIAL_RESULTS, partial(count_results, "shares merged by a client")),
-        (seams.PASSES_BEGIN, count_shared_passes),
         (seams.WAY_CHOICE_REPORTED, count_ways),
         (seams.LOCAL_QUERY_REFINED, count_covered_reads),
         *RAFT_PROBES,
@@ -194,18 +192,6 @@ def counting_paths() -> Iterator["Counter[str]"]:
         for seam, make in places:
             stack.enter_context(patched(seam, make(note)))
         yield counts
-
-
-def count_shared_passes(note: CountPath) -> Replace:
-    def make(original: Any) -> Any:
-        def begin(passes: Any, joined: Any) -> None:
-            if joined.queries > 1:
-                note("queries shared a pass")
-            original(passes, joined)
-
-        return begin
-
-    return make
 
 
 def count_ways(note: CountPath) -> Replace:

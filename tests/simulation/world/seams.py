@@ -62,7 +62,6 @@ from ringhold.node.requests.query.execution import index_pages, scatter_gather
 from ringhold.node.requests.query.execution.scatter_gather import PageQuestion
 from ringhold.node.requests.query.leader import local_query
 from ringhold.node.requests.query.leader.local_query import LocalQueries
-from ringhold.node.requests.query.leader.passes import Passes
 from ringhold.node.requests.query.leader.way_choice import WayChoice
 from ringhold.node.requests.router import ordered_commands
 from ringhold.node.requests.router.leader_cache import LeaderCache
@@ -243,7 +242,6 @@ PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_par
 PAGE_CALLS_MERGE_PARTIAL_RESULTS = used_by(page_calls, page_calls.merge_partial_results)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
 ORDERED_COMMANDS_HOLDS_BACK = used_by(ordered_commands, ordered_commands.holds_back)
-PASSES_BEGIN = method(Passes._begin)
 PARTS_PREDATE = method(Parts.predate)
 PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.indexes.index_values import split_fields, without_directions
@@ -23,6 +24,7 @@ from ringhold.core.wire import page_token
 from ringhold.core.wire.claims import whole_values
 from ringhold.core.wire.merge import Match
 from ringhold.core.wire.positions import position_in, token_of
+from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.state.statemachine.encoding import decode_row
 from ringhold.node.state.statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
 from ringhold.node.state.storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
@@ -68,15 +70,18 @@ class IndexPages:
     async def page(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
     ) -> kv_pb2.GetByIndexResponse:
-        """Plan the query, and read a page by that plan. Raises as `Planner.run` and `index_page`.
-
-        The planner calls `index_page` with a plan, and again with a new one if its catalog of indexes was outdated.
-        """
+        """Plan the query, and read a page by that plan. Raises as `Plans` and `index_page`."""
         topology = self._topology()
         is_offered = offers_partial_results(request, user)
         allows_stale = request.consistency == kv_pb2.CONSISTENCY_STALE  # the planner may clear the field
-        answer = partial(index_page, self._pipeline, request, topology, deadline, user, weight=weight)
-        response = await self._planner.run(request, topology, deadline, answer, user)
+        plans = self._planner.for_page(request, topology, deadline, user)
+        while True:
+            try:
+                plan = await plans.next()
+                response = await index_page(self._pipeline, request, topology, deadline, user, plan, weight)
+                break
+            except (CatalogDiffers, RingholdError) as error:  # the gateway's catalog of indexes may be outdated
+                await plans.revise(error)
         response.offers_shares = is_offered  # the Python client may then ask the leaders, and merge their answers
         if allows_stale:
             mark_as_stale(response)

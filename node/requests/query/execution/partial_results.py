@@ -12,7 +12,7 @@ duplicated partition it uses gateways until it has a new topology, and after an 
 answers another call.
 """
 
-from functools import lru_cache, partial
+from functools import lru_cache
 
 from ringhold.api.errors import InvalidRequest, Reason, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
@@ -23,7 +23,7 @@ from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import partition_of_group
 
 from ...router.records import is_stale
-from ..large_queries import NoTurn
+from ..large_queries import NoTurn, ReadStopped
 from ..leader.readable_groups import without
 from ..planning.plans import PageRequest, groups_of
 from .counts import can_move
@@ -62,15 +62,21 @@ def offers_partial_results(request: PageRequest | queries_pb2.QueryRequest, user
 
 async def read_partial_result(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
     """Answer as one of the nodes that the caller asks. Raises Overloaded, TimedOut, CatalogDiffers."""
-    read = partial(_read_partial_result, scatter_gather, spec, context)
     weight = context.reading.weight
     if weight is None:
-        return await read()
-    left_s = context.deadline - scatter_gather.router.clock.now()
+        return await _read_partial_result(scatter_gather, spec, context)
+    wait_s_max = TURN_WAIT_SHARE * (context.deadline - scatter_gather.router.clock.now())
     try:
-        return await weight.run(spec, groups_of(context.topology), read, TURN_WAIT_SHARE * left_s)
+        await weight.begin_read(spec, groups_of(context.topology), wait_s_max)
+        try:
+            found = await _read_partial_result(scatter_gather, spec, context)
+        except ReadStopped:
+            await weight.wait_to_repeat(wait_s_max)
+            found = await _read_partial_result(scatter_gather, spec, context)
     except NoTurn:
         return QueryResult(partial_header=NO_PARTIAL_RESULT)
+    weight.end_read()
+    return found
 
 
 async def _read_partial_result(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:

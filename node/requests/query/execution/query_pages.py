@@ -1,6 +1,6 @@
 """Serves the Query call, which gives a filter and an order, and leaves the choice of an index to the planner.
 
-`QueryService.page` checks the request and decodes its page token. The planner then calls `_answer` with a plan, which
+`QueryService.page` checks the request and decodes its page token. It passes a plan to `_answer`, which
 reads one page through the pipeline (pipeline.py) and builds the response.
 
 A *pair* is an index value with a key, and gives a match its position. A page token holds a `QueryCursor`: the chosen
@@ -8,7 +8,7 @@ index, so that a new index does not reorder a running query, and an *edge*, whic
 page reads forward from the edge, or backward if the token is that of a previous page.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from hashlib import sha256
 from itertools import count
@@ -16,7 +16,7 @@ from itertools import count
 import msgspec
 from msgspec.structs import replace
 
-from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.parsing import parse_filter
@@ -37,6 +37,7 @@ from ringhold.core.wire.positions import (
     token_of,
 )
 from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.state.reading.projection import PATHS_MAX
 from ringhold.node.state.statemachine.encoding import decode_row
 from ringhold.node.state.statemachine.query_spec import Output, QuerySpec, Sorting
@@ -147,9 +148,26 @@ class QueryService:
             counted_order=request.counted_order if request.count_only else "",
             accepts_gap_refusal=True,
         )
-        answer = partial(self._answer, QueryCall(request, context, cursor, checksum))
-        run = partial(self._planner.run_criteria, request.criteria, topology, deadline, user, answer)
-        return await _run_or_scan(run, preferences, request)
+        call = QueryCall(request, context, cursor, checksum)
+        try:
+            return await self._plan_and_answer(call, preferences)
+        except InvalidRequest as error:
+            # Only the caller can restart a count. A client that asks for partial results falls back to a gateway.
+            if not _is_gap_refusal(error) or request.count_only or request.shares:
+                raise
+        # The leaders have refused the index, which may lack matches of `$ne: null`.
+        response = await self._plan_and_answer(call, preferences._replace(choice=SCAN))
+        response.warnings.append(SCANS_FOR_GAPS)
+        return response
+
+    async def _plan_and_answer(self, call: QueryCall, preferences: Preferences) -> queries_pb2.QueryResponse:
+        criteria, context = call.request.criteria, call.context
+        plans = self._planner.for_criteria(criteria, context.topology, context.deadline, context.user, preferences)
+        while True:
+            try:
+                return await self._answer(call, await plans.next())
+            except (CatalogDiffers, RingholdError) as error:  # the gateway's catalog of indexes may be outdated
+                await plans.revise(error)
 
     async def _walk(
         self, request: queries_pb2.QueryRequest, context: QueryContext, planned: QueryPlan
@@ -161,7 +179,7 @@ class QueryService:
         return queries_pb2.QueryResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
 
     async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
-        """Read one page by a plan. The planner calls this again if the plan was made from an outdated catalog."""
+        """Read one page by a plan. Raises CatalogDiffers if the plan was made from an outdated catalog."""
         request, plan, access, sort = call.request, planned.plan, planned.access, planned.sort
         response = queries_pb2.QueryResponse()
         selection = by_criteria(request.criteria, planned)
@@ -376,23 +394,6 @@ def _token_checksum(request: queries_pb2.QueryRequest, order: Order) -> bytes:
 
 def _is_gap_refusal(error: InvalidRequest) -> bool:
     return error.reason == Reason.INDEX_NEEDED and error.message.startswith(INDEX_HAS_GAPS)
-
-
-async def _run_or_scan(
-    run: Callable[..., Awaitable[queries_pb2.QueryResponse]],
-    preferences: Preferences,
-    request: queries_pb2.QueryRequest,
-) -> queries_pb2.QueryResponse:
-    """Run a query. If the leaders refuse its index, which may lack matches of `$ne: null`, scan and warn instead."""
-    try:
-        return await run(preferences=preferences)
-    except InvalidRequest as error:
-        # Only the caller can restart a count. A client that asks for partial results falls back to a gateway.
-        if not _is_gap_refusal(error) or request.count_only or request.shares:
-            raise
-    response = await run(preferences=preferences._replace(choice=SCAN))
-    response.warnings.append(SCANS_FOR_GAPS)
-    return response
 
 
 def _bounds_from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:

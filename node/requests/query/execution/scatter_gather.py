@@ -4,24 +4,23 @@ Each partition answers once per call, as of a moment within the call. The page t
 existed during the whole call (P4). Partitions whose leader moved or failed are queried again. The result is a complete
 page, or an error that names the missing partitions (P5). The approach resembles the coverage queries of Riak.
 
-router/scatter.py runs the rounds of requests, and query/wire.py has their format.
+router/scatter.py paces the rounds of requests, and query/wire.py has their format.
 
 A stale page is read from any replica: from this node where it has one, otherwise from the nearest other node.
 """
 
-import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
+from functools import lru_cache
 from math import ceil, exp, lgamma, log, log1p, log10, sqrt
 
 from msgspec.structs import replace
 
 from ringhold.api.limits import Limits
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryReply, Request
 from ringhold.core.language.slicing import per_slice
 from ringhold.core.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
-from ringhold.node.base.runtime.event_loop import next_slice
+from ringhold.node.base.runtime.event_loop import next_iteration, next_slice
 from ringhold.node.state.reading.pair_counts import GroupCount
 from ringhold.node.state.statemachine.query_spec import QuerySpec
 
@@ -30,7 +29,7 @@ from ...router.records import incomplete_error
 from ...router.response_memory import ResponseMemory, ResponseReservation
 from ...router.retries import LostReplicas, no_healthy_replica
 from ...router.router import Router
-from ...router.scatter import Question, Refusals, ask_leaders, by_leader
+from ...router.scatter import Refusals, Rounds, by_leader
 from ..large_queries import ReadStopped
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer
 from ..leader.readable_groups import max_behind_ms
@@ -91,8 +90,16 @@ class ScatterGather:
 
     async def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
         """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
-        read = partial(self._gather, groups, spec, reading, deadline)
-        return await (read() if reading.weight is None else reading.weight.run(spec, groups, read))
+        if (weight := reading.weight) is None:
+            return await self._gather(groups, spec, reading, deadline)
+        await weight.begin_read(spec, groups)
+        try:
+            page = await self._gather(groups, spec, reading, deadline)
+        except ReadStopped:
+            await weight.wait_to_repeat()
+            page = await self._gather(groups, spec, reading, deadline)
+        weight.end_read()
+        return page
 
     async def _gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
         if len(groups) == 1 and (own := await self._read_own(groups[0], spec, reading)) is not None:
@@ -101,11 +108,8 @@ class ScatterGather:
             question = PageQuestion(
                 scatter_gather=self, spec=spec, reading=reading, groups=len(groups), reservation=reservation
             )
-            page = question.page
-            page.missing = await ask_leaders(question, groups, deadline=deadline, retry_until=deadline)
-            if page.missing and not reading.allows_partial:
-                raise incomplete_error(page.missing)
-            if spec.limits.matches_max > per_slice(MATCH_WORK):
+            page = await question.ask(groups, deadline)
+            if sum([len(each.matches) for each in page.answers]) > per_slice(MATCH_WORK):
                 await next_slice()  # for the merge: the answers to many queries arrive in one frame
         return page
 
@@ -128,10 +132,8 @@ class ScatterGather:
         return GatheredPage(is_stale=False, answers=[own.answer], counts=counts, sources=sources)
 
 
-class PageQuestion(Question):
-    """One query as a `Question` for `ask_leaders`. It gathers the answers of `groups` groups in `page`."""
-
-    first_backoff = 1
+class PageQuestion:
+    """Asks `groups` groups for one page, and gathers their answers in `page`."""
 
     def __init__(
         self,
@@ -142,13 +144,12 @@ class PageQuestion(Question):
         groups: int,
         reservation: ResponseReservation,
     ) -> None:
-        super().__init__(scatter_gather.router)
+        self.router = scatter_gather.router
         self.is_stale = reading.is_stale
         self.page = GatheredPage(self.is_stale)
         self._local_queries = scatter_gather.local_queries
         self._spec = spec
         self._reading = reading
-        self.allows_partial = reading.allows_partial
         self._groups = groups
         self._reservation = reservation
         self._lost_replicas = LostReplicas(self.router.clock, self.router.leader_cache)
@@ -157,14 +158,29 @@ class PageQuestion(Question):
         self._asked: dict[int, list[str]] = {}
         """The nodes that were queried for each group of a stale page, once per query."""
 
-    def assign(self, groups: Sequence[int]) -> dict[str, list[int]]:
+    async def ask(self, groups: Sequence[int], deadline: float) -> GatheredPage:
+        """Ask in rounds until all groups have answered. Raises as `ScatterGather.gather`, and ReadStopped."""
+        rounds = Rounds(self.router, groups, deadline=deadline, first_backoff=1)
+        while rounds.missing:
+            assigned = self.assign(rounds.missing)
+            # This node goes last: its read blocks the loop, and the requests to the others should be sent before.
+            nodes = sorted(assigned, key=self.router.node_id.__eq__)
+            await rounds.ask([self._ask_node(node, assigned[node], rounds.timeout_s, deadline) for node in nodes])
+            if not rounds.missing or self._gives_up(rounds) or not await rounds.pause(deadline):
+                break
+        if rounds.missing and not self._reading.allows_partial:
+            raise incomplete_error(rounds.missing)
+        self.page.missing += rounds.missing
+        return self.page
+
+    def assign(self, groups: Sequence[int]) -> Mapping[str, Sequence[int]]:
+        """The groups for each node of the next round."""
         if self.is_stale:
-            assigned = self._by_replica(groups)
+            assigned: Mapping[str, Sequence[int]] = self._by_replica(groups)
         else:
-            assigned = by_leader(self.router, groups, self._lost_replicas.pick_other_replica)
+            assigned = self._lost_replicas.avoided_in(by_leader(self.router, groups))
         self._nodes_in_round, self._round_began_at = len(assigned), self.router.clock.now()
-        # This node goes last: its read blocks the loop, and the requests to the others should be under way by then.
-        return dict(sorted(assigned.items(), key=lambda item: item[0] == self.router.node_id))
+        return assigned
 
     def _by_replica(self, groups: Sequence[int]) -> dict[str, list[int]]:
         router, own, hosted = self.router, self.router.node_id, self._local_queries.hosted
@@ -179,35 +195,44 @@ class PageQuestion(Question):
             assigned.setdefault(chosen, []).append(group)
         return assigned
 
-    def _node_spec(self, groups: Sequence[int]) -> QuerySpec:
-        """The query with the limits for the node that answers for `groups`."""
+    async def _ask_node(self, node: str, groups: Sequence[int], timeout_s: float, deadline: float) -> Refusals:
+        """Ask one node once. The router learns from its refusals whom to ask next."""
         spec = node_spec(self._spec, len(groups), self._groups, self._nodes_in_round)
-        return with_budget(spec, self._reading, len(groups), self._groups)
+        spec = with_budget(spec, self._reading, len(groups), self._groups)
+        answer: NodeAnswer | None = None
+        leaders: Sequence[str] = ()
+        try:
+            if node == self.router.node_id:
+                await next_iteration()  # the other requests leave meanwhile, and concurrent lookups can be coalesced
+                query = self._local_queries.query_stale if self.is_stale else self._local_queries.query
+                answer = await query(groups, spec)
+            else:
+                reply = await self._request(node, groups, spec, timeout_s, deadline)
+                if reply.is_stopped and self._reading.weight is not None:
+                    raise ReadStopped
+                answer = decode_answer(reply)  # a late or invalid answer counts as none
+                leaders = reply.leader_hints if answer is not None and answer.refused else ()
+        except UNANSWERED:  # other errors, such as Overloaded, end the query: further rounds would add to the load
+            pass
+        refusals = self._add(node, groups, answer or NodeAnswer(NO_MATCHES, groups), leaders)
+        if refusals and not self.is_stale:  # any replica may answer a stale read, so a refusal says nothing of leaders
+            self.router.record_refusals(node, refusals)
+        return refusals
 
-    async def ask_here(self, groups: Sequence[int]) -> Refusals:
-        await asyncio.sleep(0)  # lets the requests to other nodes be sent before the local read
-        query = self._local_queries.query_stale if self.is_stale else self._local_queries.query
-        return self._add(self.router.node_id, groups, await query(groups, self._node_spec(groups)))
+    async def _request(
+        self, node: str, groups: Sequence[int], spec: QuerySpec, timeout_s: float, deadline: float
+    ) -> QueryReply:
+        """Send the query to another node, and again while that node is still sorting."""
+        router = self.router
+        led = None if self.is_stale or self._reading.allows_partial else groups  # neither waits for a slow leader
+        while True:
+            request = Request(query=encode_query(groups, spec, is_stale=self.is_stale))
+            router.timings.prepare(request, deadline)
+            reply = (await router.request(node, groups[0], request, timeout_s, deadline, led=led)).query
+            if not reply.is_sorting or router.clock.now() >= deadline:
+                return reply
 
-    def request(self, groups: Sequence[int]) -> Request:
-        return Request(query=encode_query(groups, self._node_spec(groups), is_stale=self.is_stale))
-
-    def is_pending(self, reply: Reply) -> bool:
-        return reply.query.is_sorting
-
-    def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
-        if reply.query.is_stopped and self._reading.weight is not None:
-            raise ReadStopped
-        if (answer := decode_answer(reply.query)) is None:  # a late or invalid answer counts as none
-            return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
-        return self._add(node, groups, answer, reply.query.leader_hints)
-
-    def fail(self, node: str, groups: Sequence[int], error: Exception) -> Refusals:
-        if not isinstance(error, UNANSWERED):  # such as Overloaded: further rounds would add to the load
-            raise error
-        return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
-
-    def _add(self, node: str, groups: Sequence[int], answer: NodeAnswer, leaders: Sequence[str] = ()) -> Refusals:
+    def _add(self, node: str, groups: Sequence[int], answer: NodeAnswer, leaders: Sequence[str]) -> Refusals:
         """Add the answer of a node, which names `leaders` for the groups that it refuses. Raises Overloaded."""
         page, answered = self.page, set(groups).difference(answer.refused)
         if answer.slices and self._reading.weight is not None:
@@ -227,11 +252,11 @@ class PageQuestion(Question):
             self._lost_replicas.record(group, node, is_lost=group in lost)
         return refusals
 
-    def gives_up(self, missing: Sequence[int], rounds: int) -> bool:
+    def _gives_up(self, rounds: Rounds) -> bool:
         """Whether to stop asking. Raises DataLoss for groups without a healthy replica, unless partial is allowed."""
-        if self.allows_partial:  # the second round follows redirects; a third would wait for elections
-            return rounds == 2 or self.router.is_isolated
-        if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
+        if self._reading.allows_partial:  # the second round follows redirects; a third would wait for elections
+            return rounds.count == 2 or self.router.is_isolated
+        if lost := [group for group in rounds.missing if self._lost_replicas.is_group_lost(group)]:
             raise no_healthy_replica(lost)
         return self.router.is_isolated
 

@@ -132,10 +132,10 @@ def _facts_of(index_id: int, viewed: ViewedGroups) -> IndexFacts | None:
     if not _has_no_nested_arrays(index_id, viewed):
         return None
     places = range(len(definition.fields))
-    scalar = [at for at in places if all(field_number(index_id, at) in each for each in viewed.scalar_fields)]
+    scalar = [at for at in places if all(field_number(index_id, at) in each.scalar for each in viewed.facts)]
     return IndexFacts(definition, places_without_arrays(definition, index_id, viewed.array_fields), scalar)
 
 
 def _has_no_nested_arrays(index_id: int, viewed: ViewedGroups) -> bool:
     """`[[5]]` has the entry 5, but matches no comparison with a number."""
-    return all(ids is not None and index_id not in ids for ids in viewed.nested)
+    return all(each.nested is not None and index_id not in each.nested for each in viewed.facts)

@@ -1,15 +1,14 @@
 """Answers index queries and scans from the groups of this node. Start at `LocalQueries.query`.
 
-A gateway asks this node for the first matches in some groups. The usual query takes three steps:
+A gateway asks this node for the first matches in some groups. A query takes three steps:
 
 1. It is admitted, and takes one of a few *slots*, which limit the queries that run at once.
-2. It joins a *pass*: the queries that have arrived in the same iteration of the event loop. The pass *selects* the
-   groups for which this node holds a leader's lease, and with no await in between opens a *view*, a snapshot of the
-   engine. The view thus includes every acknowledged write (P4). The other groups are *refused*, and the gateway asks
-   another node for them.
+2. It *selects* the groups for which this node holds a leader's lease, and with no await in between opens a *view*, a
+   snapshot of the engine. The view thus includes every acknowledged write (P4). The other groups are *refused*, and the
+   gateway asks another node for them.
 3. It reads the view in short *slices*, between which other requests run (P8).
 
-A query that can't use the view of a pass reads *alone*: it selects its groups itself, and opens a view of its own.
+Most queries end within their first slice. They take all three steps in one callback, without waiting for anything.
 
 `until` is always the query's deadline on the event loop's clock. Only a step that really waits sets a timer for it,
 because few queries ever wait. See docs/internals/query-execution.md.
@@ -18,7 +17,6 @@ because few queries ever wait. See docs/internals/query-execution.md.
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import closing
-from enum import Enum, auto
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple, TypeAlias
@@ -29,7 +27,7 @@ from ringhold.api.errors import Overloaded, Reason
 from ringhold.core.language.slicing import Sliced, per_slice
 from ringhold.core.wire.merge import NodeMatches, response_bytes
 from ringhold.node.base.runtime.backlog_limit import BacklogLimit
-from ringhold.node.base.runtime.event_loop import next_idle_slice, next_slice
+from ringhold.node.base.runtime.event_loop import next_idle_slice, next_iteration, next_slice
 from ringhold.node.base.runtime.slices import with_pauses
 from ringhold.node.base.runtime.supervisor import Supervisor
 from ringhold.node.cluster.replication.groups import Groups
@@ -51,7 +49,6 @@ from .forecasts import with_progress
 from .indexed_sorts import indexed_sort
 from .kept_views import KeptView, KeptViews
 from .large_reads import LargeReads, MeteredRead
-from .passes import Passes
 from .prefetching import PagePrefetcher, Pause, first_seek_keys
 from .read_order import ReadOrder
 from .readable_groups import GroupSelector, LeaseMissing, SelectedGroups, SelectGroups, ViewedGroups, without
@@ -63,11 +60,15 @@ from .way_choice import WayChoice, has_several_ways
 QUERIES_AT_ONCE_MAX = 32
 """The number of slots. Each running query may keep a view open, and the engine closes the oldest of too many."""
 
+BEGUN_IN_A_ROW_MAX = 16
+"""After this many queries have begun, the event loop runs other callbacks. Higher: a Get waits longer behind a burst of
+small queries. Lower: fewer of their replies share a frame."""
+
 LARGE_QUERIES_MAX = 2
 """The queries that may parse large records at once (P12). With two, one slow filter does not block all others."""
 
 MATCH_WORK = 256
-"""The work of finding and merging a match; half as much in one group. A page that exceeds a slice yields first."""
+"""The work of finding and merging a match; half as much in one group. A page that exceeds a slice is *large*."""
 
 AGGREGATE_S_MAX = 0.2
 """A page of an aggregate ends after this time. Admission control would take a slower answer for overload."""
@@ -98,15 +99,23 @@ class NodeAnswer(NamedTuple):
 Query: TypeAlias = Callable[[Sequence[int], QuerySpec], Coroutine[Any, Any, NodeAnswer]]
 
 
-class ReasonToReadAlone(Enum):
-    """Why a query does not join a pass."""
+class Beginnings:
+    """Lets BEGUN_IN_A_ROW_MAX reads begin, and the next ones in a later iteration. One frame can bring hundreds."""
 
-    POSTPONED_ROWS = auto()
-    """A large write has been applied, but its index rows are still being written. The query waits for them."""
-    LARGE_PAGE = auto()
-    """The page takes more than one slice, so the query lets small requests run first."""
-    CONTINUED_COUNT = auto()
-    """The query is one of several pages that count a group, and may have to read the view of the previous page."""
+    def __init__(self) -> None:
+        self._left = asyncio.Semaphore(BEGUN_IN_A_ROW_MAX)
+        self._taken = 0
+
+    async def take(self) -> None:
+        await self._left.acquire()
+        self._taken += 1
+        if self._taken == BEGUN_IN_A_ROW_MAX:
+            asyncio.get_running_loop().call_soon(self._renew)
+
+    def _renew(self) -> None:
+        self._taken = 0
+        for _ in range(BEGUN_IN_A_ROW_MAX):
+            self._left.release()
 
 
 class LocalQueries:
@@ -118,15 +127,16 @@ class LocalQueries:
         self._groups = groups
         self._replica_set = replica_set
         self._selector = GroupSelector(groups=groups, replica_set=replica_set, timeout_factor=timeout_factor)
-        self._passes = Passes(open_view=self._open_view, check=self._selector.check_for_pass)
 
         self._query_slots = asyncio.Semaphore(QUERIES_AT_ONCE_MAX)
         self._large_turns = asyncio.Semaphore(LARGE_QUERIES_MAX)
         self._backlog = 0  # the queries that have a slot or wait for one
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
         self.refused = 0  # the queries that were not admitted, for metrics
+        self._beginnings = Beginnings()
+        self._are_pages_large = False
+        """Whether the last query whose limit allows a large page has found one, or has not ended yet."""
 
-        self._led: tuple[int, ...] = ()  # the last result of `led`
         self._kept_views = KeptViews()
         self._large_reads = LargeReads()
         self._read_order = ReadOrder()
@@ -151,7 +161,7 @@ class LocalQueries:
     async def _admit_and_read(
         self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float
     ) -> NodeAnswer:
-        """Admit a query, and read the groups that `select` chooses, usually in the view of a pass.
+        """Admit a query, wait until it may begin, and read the groups that `select` chooses.
 
         Raises Overloaded at once if too many queries wait on this node, and LeaseMissing if `select` does.
         """
@@ -160,27 +170,24 @@ class LocalQueries:
         backlog = self._enter_backlog(arrived_at)
         has_slot = False
         try:
-            if reason := self._reason_to_read_alone(groups, spec):
-                return await self._wait_and_read_alone(reason, groups, spec, select, until)
-
+            # A large write may have been applied before all of its index rows are written. That wait holds no slot.
+            if spec.reads_entries and self._groups.writes_index_rows(groups):
+                await wait_until(until, self._groups.wait_for_index_rows(groups))
             await (wait_until(until, slots.acquire()) if slots.locked() else slots.acquire())
             has_slot = True
 
-            wanted = select, tuple(groups)
-            failure: Exception | None = None
-            shared_pass = self._passes.join(wanted)
-            try:
-                await self._passes.wait_for(shared_pass)  # the pass calls `select(groups)`, and opens its view
-                view, viewed = shared_pass.view, shared_pass.checked[wanted]
-                if view is not None and viewed is not None:
-                    return await self._read_view(view, viewed, spec, until)
-            except (ViewClosed, RowsDamaged) as error:
-                failure = error
-            finally:
-                shared_pass.leave()
+            # A large page can't pause while it merges. If such pages are being read, small requests go first.
+            small_max = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
+            may_be_large = spec.limits.matches_max > small_max and not spec.result.count_only
+            if may_be_large and self._are_pages_large:
+                await wait_until(until, next_slice())
+            await self._beginnings.take()
 
-            # Rare: the read has failed, or the pass found a lease or index rows missing.
-            return await self._read_alone(groups, spec, select, until, failure)
+            self._are_pages_large |= may_be_large
+            answer = await self._read(groups, spec, select, until)
+            if may_be_large:
+                self._are_pages_large = answer.slices > 0 or answer.answer.examined > small_max
+            return answer
         finally:
             if has_slot:
                 slots.release()
@@ -197,15 +204,37 @@ class LocalQueries:
         self._backlog += 1
         return self._backlog
 
-    def _reason_to_read_alone(self, groups: Sequence[int], spec: QuerySpec) -> ReasonToReadAlone | None:
-        if spec.reads_entries and self._groups.writes_index_rows(groups):
-            return ReasonToReadAlone.POSTPONED_ROWS
-        matches_per_slice = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
-        if spec.limits.matches_max > matches_per_slice and not spec.result.count_only:
-            return ReasonToReadAlone.LARGE_PAGE
-        if spec.result.progress is not None:
-            return ReasonToReadAlone.CONTINUED_COUNT
-        return None
+    async def _read(self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float) -> NodeAnswer:
+        """Select the groups and read them in a view. Starts over in a new view if that fails.
+
+        A group with damaged rows is left out of later attempts, and refused. So is a group whose postponed index rows
+        are still unfinished after the wait. Raises Overloaded if the engine closes too many of the query's views.
+        """
+        usable, damaged = groups, []
+        views_closed = 0
+        while views_closed < VIEWS_PER_QUERY_MAX:
+            unfinished: Sequence[int] = ()
+            if spec.reads_entries and self._groups.with_postponed_rows(usable):
+                unfinished = await wait_until(until, self._groups.wait_for_index_rows(usable))
+            viewed = self._selector.capture(select(without(unfinished, usable) if unfinished else usable))
+            progress = spec.result.progress
+            try:
+                if progress is not None and viewed.selected.groups and progress.mark.startswith(BY_INDEX):
+                    answer = await self._count_in_kept_view(viewed, spec, progress.mark, until)
+                else:
+                    with closing(self._groups.view()) as view:
+                        answer = await self._read_view(view, viewed, spec, until)
+            except ViewClosed:
+                views_closed += 1
+            except RowsDamaged as error:
+                damaged.append(error.group)
+                usable = without(damaged, groups)
+            else:
+                if not unfinished and not damaged:
+                    return answer
+                return answer._replace(refused=[*answer.refused, *unfinished, *damaged], lost=[*answer.lost, *damaged])
+            await next_iteration()
+        raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
 
     async def _read_view(self, view: EngineView, viewed: ViewedGroups, planned: QuerySpec, until: float) -> NodeAnswer:
         """Run a query in an open view. If it meets damaged rows, start rebuilding their replica, and raise."""
@@ -263,9 +292,6 @@ class LocalQueries:
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
         return NodeAnswer(found, refused, selected.behind_ms, lost, counts, slices)
 
-    def _open_view(self) -> EngineView:
-        return self._groups.view()
-
     # The other entry points.
 
     async def query_stale(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
@@ -290,75 +316,14 @@ class LocalQueries:
 
     def led(self, partitions: int) -> Sequence[int]:
         """The groups of partitions that this node believes to lead. `query` finds out whether it does."""
-        was_just_queried = self._passes.is_wanted((self._selector.select_with_lease, self._led))
-        if not was_just_queried:
-            groups = range(group_of_partition(0), group_of_partition(partitions))
-            self._led = tuple(self._groups.groups_led(groups))
-        return self._led
+        return self._groups.groups_led(range(group_of_partition(0), group_of_partition(partitions)))
 
     @property
     def hosted(self) -> frozenset[int]:
         """The groups that have a replica on this node."""
         return frozenset(self._groups.group_ids)
 
-    # Reading alone.
-
-    async def _wait_and_read_alone(
-        self, reason: ReasonToReadAlone, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float
-    ) -> NodeAnswer:
-        """Take a slot and read alone, after the wait that `reason` calls for.
-
-        The wait for index rows holds no slot. No pause follows it, because the next write might postpone more rows.
-        """
-        slots = self._query_slots
-        if reason is ReasonToReadAlone.POSTPONED_ROWS:
-            await wait_until(until, self._groups.wait_for_index_rows(groups))
-        await (wait_until(until, slots.acquire()) if slots.locked() else slots.acquire())
-        try:
-            if reason is ReasonToReadAlone.LARGE_PAGE:
-                await wait_until(until, next_slice())
-            return await self._read_alone(groups, spec, select, until)
-        finally:
-            slots.release()
-
-    async def _read_alone(
-        self,
-        groups: Sequence[int],
-        spec: QuerySpec,
-        select: SelectGroups,
-        until: float,
-        failure_in_pass: Exception | None = None,
-    ) -> NodeAnswer:
-        """Run a query in a view of its own, and start over in a new view if that fails.
-
-        A group with damaged rows is left out of later attempts, and refused. So is a group whose postponed index rows
-        are still unfinished after the wait. Raises Overloaded if the engine closes too many of the query's views.
-        """
-        damaged = [failure_in_pass.group] if isinstance(failure_in_pass, RowsDamaged) else []
-        views_closed = 1 if isinstance(failure_in_pass, ViewClosed) else 0
-        while views_closed < VIEWS_PER_QUERY_MAX:
-            usable = without(damaged, groups)
-            unfinished: Sequence[int] = ()
-            if spec.reads_entries and self._groups.with_postponed_rows(usable):
-                unfinished = await wait_until(until, self._groups.wait_for_index_rows(usable))
-            viewed = self._selector.capture(select(without(unfinished, usable)))
-            try:
-                answer = await self._read_own_view(viewed, spec, until)
-            except ViewClosed:
-                views_closed += 1
-            except RowsDamaged as error:
-                damaged.append(error.group)
-            else:
-                return answer._replace(refused=[*answer.refused, *unfinished, *damaged], lost=[*answer.lost, *damaged])
-            await asyncio.sleep(0)
-        raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
-
-    async def _read_own_view(self, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
-        progress = spec.result.progress
-        if progress is not None and viewed.selected.groups and progress.mark.startswith(BY_INDEX):
-            return await self._count_in_kept_view(viewed, spec, progress.mark, until)
-        with closing(self._open_view()) as view:
-            return await self._read_view(view, viewed, spec, until)
+    # Continued counts, retried sorts, slow disks and damaged rows.
 
     async def _count_in_kept_view(self, viewed: ViewedGroups, spec: QuerySpec, mark: bytes, until: float) -> NodeAnswer:
         """Read one page of a count of one group in index order, whose pages must all read the same records.
@@ -367,7 +332,7 @@ class LocalQueries:
         """
         kept = self._kept_views.take(viewed.selected.groups[0], mark)
         if kept is None:
-            kept = KeptView(self._open_view(), viewed, asyncio.get_running_loop().time())
+            kept = KeptView(self._groups.view(), viewed, asyncio.get_running_loop().time())
         is_kept_again = False
         try:
             answer = await self._read_view(kept.view, kept.viewed, spec, until)
@@ -378,8 +343,6 @@ class LocalQueries:
             if not is_kept_again:
                 kept.view.close()
         return answer
-
-    # Retried sorts, slow disks and damaged rows.
 
     async def _sort_once(self, query: Query, groups: Sequence[int], spec: QuerySpec, timeout_s: float) -> NodeAnswer:
         """Run a sort that has an ID, or wait for the same sort if an earlier attempt of the call has begun it.

@@ -17,7 +17,7 @@ from ringhold.node.cluster.replication.groups import Groups
 from ringhold.node.cluster.replication.pending import NotLeader
 from ringhold.node.cluster.replication.replicas import ReplicaSet
 from ringhold.node.state.reading.queries import ReadTimes
-from ringhold.node.state.statemachine.array_fields import ArrayFields
+from ringhold.node.state.statemachine.array_fields import UNKNOWN_FACTS, FieldFacts
 from ringhold.node.state.statemachine.catalog import Outline
 from ringhold.node.state.statemachine.records import RecordStateMachine
 from ringhold.node.state.storage.checksums import Damaged
@@ -45,15 +45,9 @@ class SelectedGroups(Struct, frozen=True):
 SelectGroups: TypeAlias = Callable[[Sequence[int]], SelectedGroups]
 """A rule for which groups this node may read: `select_with_lease`, `select_confirmed` or `select_hosted`."""
 
-WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
-"""A query's rule and its groups. A pass selects only once for all queries that have the same."""
-
 
 class ViewedGroups(Struct, frozen=True):
-    """The selected groups, and their in-memory state at the moment at which a view was opened.
-
-    The last five fields hold the distinct values among the groups, which usually all agree. None means unknown.
-    """
+    """The selected groups, and their in-memory state at the moment at which a view was opened."""
 
     selected: SelectedGroups
     records: Mapping[int, object]
@@ -61,14 +55,13 @@ class ViewedGroups(Struct, frozen=True):
     times: ReadTimes
     outlines: Mapping[Outline | None, int]
     """The catalogs of indexes, each with one group that has it."""
-    array_fields: Collection[frozenset[int] | None]
-    """The indexed fields in which some record has had several values."""
-    nested: Collection[frozenset[int] | None]
-    """The ids of the indexes that have had entries from nested arrays."""
-    gapless: Collection[frozenset[int] | None]
-    """The ids of the indexes that have no gaps (refinements.py)."""
-    scalar_fields: Collection[frozenset[int]] = (frozenset(),)
-    """The indexed fields in which no record has had an array or NaN."""
+    facts: Collection[FieldFacts]
+    """The distinct facts among the groups, which usually all agree."""
+
+    @property
+    def array_fields(self) -> Collection[frozenset[int] | None]:
+        """The indexed fields in which some record has had several values, by the distinct answers. None is unknown."""
+        return {each.arrays for each in self.facts}
 
     def ready_index(self, index_id: int) -> IndexDefinition | None:
         """The definition of an index, if it is ready in all groups."""
@@ -125,49 +118,23 @@ class GroupSelector:
                 await asyncio.gather(*map(confirm, unconfirmed))
         return frozenset(confirmed)
 
-    def check_for_pass(self, wanted: WantedGroups) -> ViewedGroups | None:
-        """The lease check of the usual query: select its groups just before a pass opens its view.
-
-        Returns None if index rows or a lease are missing, because raising would disturb the whole pass. The query then
-        repeats the check alone, where it can wait or raise.
-        """
-        select, groups = wanted
-        if self._groups.with_postponed_rows(groups):
-            return None
-        try:
-            return self.capture(select(groups))
-        except LeaseMissing:
-            return None
-
     def capture(self, selected: SelectedGroups) -> ViewedGroups:
         """Capture the groups' state. No await may come between their selection, this call, and opening the view."""
-        groups = selected.groups
-        records = self._replica_set.records
+        groups, replica_set = selected.groups, self._replica_set
+        machines, engine = replica_set.state_machines, replica_set.engine
         outlines: dict[Outline | None, int] = {}
-        array_fields = set()
-        nested = set()
-        gapless = set()
-        scalar = set()
+        facts = set()
         for group in groups:
-            outline, arrays = self._indexes_of(group)
+            outline, known = None, UNKNOWN_FACTS
+            if isinstance(machine := machines[group], RecordStateMachine):  # a faulty node may ask for the system group
+                try:  # noqa: SIM105 - `suppress` would cost each group of each query
+                    outline, known = machine.indexes.outline(engine), machine.indexes.array_fields.facts
+                except Damaged:
+                    pass  # only index queries report an unreadable catalog
             outlines[outline] = group
-            array_fields.add(arrays.known if arrays else None)
-            nested.add(arrays.nested if arrays else None)
-            gapless.add(arrays.gapless if arrays else None)
-            scalar.add(arrays.scalar if arrays else frozenset())
-        times = self._groups.read_times(groups)
-        replicas = {group: records[group] for group in groups}
-        return ViewedGroups(selected, replicas, times, outlines, array_fields, nested, gapless, scalar)
-
-    def _indexes_of(self, group: int) -> tuple[Outline, ArrayFields] | tuple[None, None]:
-        """A group's indexes and multikey fields. None for an unreadable catalog, which only index queries report."""
-        machine = self._groups.state_machine(group)
-        if not isinstance(machine, RecordStateMachine):  # a faulty node may ask for the system group
-            return None, None
-        try:
-            return machine.indexes.outline(self._replica_set.engine), machine.indexes.array_fields
-        except Damaged:
-            return None, None
+            facts.add(known)
+        records = {group: replica_set.records[group] for group in groups}
+        return ViewedGroups(selected, records, self._groups.read_times(groups), outlines, facts)
 
 
 def without(some: Sequence[int], groups: Sequence[int]) -> list[int]:

@@ -57,7 +57,7 @@ def checked_for_gaps(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
     if sorting is None and not spec.test.needs_gapless_index:
         return spec
     index_id = spec.source.declared.get(spec.source.index)
-    is_gapless = all(ids is not None and index_id in ids for ids in viewed.gapless)
+    is_gapless = all(index_id in each.gapless for each in viewed.facts)
     if spec.test.needs_gapless_index and not is_gapless:
         raise InvalidRequest(Reason.INDEX_NEEDED, f"{INDEX_HAS_GAPS}: {GAP_CAUSES}. Otherwise pass allow_scan")
     if not is_gapless or sorting is None or sorting.index is None or spec.test.filter is None:

@@ -22,7 +22,6 @@ from .named_index_planning import DeclarationPlanning, PagePlanning, SelectionPl
 from .plans import KnownCatalog, KnownIndex, Plan, Probe, Reading
 
 Answer = TypeVar("Answer")
-Planned = TypeVar("Planned")
 Planned_co = TypeVar("Planned_co", covariant=True)
 
 PLANS_MAX = 48
@@ -57,25 +56,34 @@ class PartitionReader(Protocol):
 class Planner:
     """Plans the queries of one gateway, and caches the newest catalog that it has seen.
 
-    Its methods return the answer to a plan that all partitions agree with: `answer` is called again with another plan
-    if it raises CatalogDiffers. They raise InvalidRequest, INDEX_NOT_READY, and as `answer`.
+    A call gets its `Plans`. Or it passes an `answer` to a `run` method, which calls that with one plan after another
+    until it no longer raises CatalogDiffers. Both raise InvalidRequest and INDEX_NOT_READY.
     """
 
     def __init__(self, scatter_gather: PartitionReader) -> None:
-        self._scatter_gather = scatter_gather
+        self.reader = scatter_gather
         self.catalog = KnownCatalog(GroupCatalog())
 
-    def run(
+    def for_page(
+        self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float, user: Permissions | None = None
+    ) -> "Plans[Plan]":
+        """The plans for a page of GetByIndex, which names its indexes."""
+        planning = PagePlanning(request=request, topology=topology, limits=self.reader.limits, user=user)
+        return Plans(self, planning, deadline)
+
+    def for_criteria(
         self,
-        request: kv_pb2.GetByIndexRequest,
+        criteria: queries_pb2.Criteria,
         topology: Topology,
         deadline: float,
-        answer: Callable[[Plan], Awaitable[Answer]],
-        user: Permissions | None = None,
-    ) -> Awaitable[Answer]:
-        """Plan and answer a page of GetByIndex, which names its indexes."""
-        planning = PagePlanning(request=request, topology=topology, limits=self._scatter_gather.limits, user=user)
-        return self._until_agreed(planning, answer, deadline)
+        user: Permissions | None,
+        preferences: Preferences = NO_PREFERENCES,
+    ) -> "Plans[QueryPlan]":
+        """The plans for a query that leaves the index to the gateway. The user may read all keys with its prefix."""
+        planning = CriteriaPlanning(
+            criteria=criteria, topology=topology, limits=self.reader.limits, user=user, preferences=preferences
+        )
+        return Plans(self, planning, deadline)
 
     def run_selection(
         self,
@@ -86,8 +94,8 @@ class Planner:
         user: Permissions | None,
     ) -> Awaitable[Answer]:
         """Plan and answer what a GetByIndex selects, ignoring its token, `explain`, consistency and `allow_partial`."""
-        planning = SelectionPlanning(request=request, topology=topology, limits=self._scatter_gather.limits, user=user)
-        return self._until_agreed(planning, answer, deadline)
+        planning = SelectionPlanning(request=request, topology=topology, limits=self.reader.limits, user=user)
+        return Plans(self, planning, deadline).until_agreed(answer)
 
     def run_criteria(
         self,
@@ -99,11 +107,8 @@ class Planner:
         *,
         preferences: Preferences = NO_PREFERENCES,
     ) -> Awaitable[Answer]:
-        """Plan and answer a query that leaves the index to the gateway. The user may read all keys with its prefix."""
-        planning = CriteriaPlanning(
-            criteria=criteria, topology=topology, limits=self._scatter_gather.limits, user=user, preferences=preferences
-        )
-        return self._until_agreed(planning, answer, deadline)
+        """Plan and answer a query with criteria."""
+        return self.for_criteria(criteria, topology, deadline, user, preferences).until_agreed(answer)
 
     def indexes_on(self, prefix: bytes) -> Sequence[KnownIndex]:
         """The indexes that have all keys with a prefix, in the newest catalog that this gateway has seen."""
@@ -113,29 +118,49 @@ class Planner:
         """The id and the definition of an index in all partitions; None if it is not declared."""
 
         async def confirm(plan: Plan) -> tuple[int, IndexDefinition] | None:
-            await self._scatter_gather.gather(plan.groups, plan.spec, Reading(), deadline)
+            await self.reader.gather(plan.groups, plan.spec, Reading(), deadline)
             return None if plan.definition is None else (plan.declared[name].id, plan.definition)
 
-        planning = DeclarationPlanning(
-            name=name, topology=topology, limits=self._scatter_gather.limits, user=NO_PERMISSIONS
-        )
-        return await self._until_agreed(planning, confirm, deadline)
+        planning = DeclarationPlanning(name=name, topology=topology, limits=self.reader.limits, user=NO_PERMISSIONS)
+        return await Plans(self, planning, deadline).until_agreed(confirm)
 
-    async def _until_agreed(
-        self, planning: Planning[Planned], answer: Callable[[Planned], Awaitable[Answer]], deadline: float
-    ) -> Answer:
-        catalog = self.catalog
-        for _ in range(PLANS_MAX):
+
+class Plans[Planned]:
+    """The plans of one call. It reads by the `next` plan, and calls `revise` with the error if either step fails."""
+
+    def __init__(self, planner: Planner, planning: Planning[Planned], deadline: float) -> None:
+        self._planner = planner
+        self._planning = planning
+        self._deadline = deadline
+        self._catalog = planner.catalog
+        self._count = 1
+
+    def next(self) -> Awaitable[Planned]:
+        """Raises RingholdError if the catalog can't serve the call."""
+        return self._planning.plan(self._catalog)
+
+    async def revise(self, error: CatalogDiffers | RingholdError) -> None:
+        """Return if a partition has another catalog, so that a new plan may succeed. Otherwise raise the error."""
+        planner = self._planner
+        try:
+            if isinstance(error, RingholdError) and (probe := self._planning.probe_for(error)) is not None:
+                await planner.reader.gather(probe.groups, probe.spec, probe.reading, self._deadline)
+            raise error
+        except CatalogDiffers as differs:
+            sent = KnownCatalog(differs.catalog)
+        finally:
+            del error  # its traceback has this frame, and the cycle would keep the call's records in memory
+        if sent.version >= planner.catalog.version:
+            planner.catalog = sent
+        self._catalog = self._planning.learn(sent, planner.catalog)
+        self._count += 1
+        if self._count > PLANS_MAX:
+            raise error_for(Reason.INDEX_NOT_READY, "the indexes of the query keep changing")
+
+    async def until_agreed(self, answer: Callable[[Planned], Awaitable[Answer]]) -> Answer:
+        """Return the `answer` to the first plan that all partitions agree with."""
+        while True:
             try:
-                try:
-                    return await answer(await planning.plan(catalog))
-                except RingholdError as error:
-                    if (probe := planning.probe_for(error)) is not None:  # it may raise CatalogDiffers instead
-                        await self._scatter_gather.gather(probe.groups, probe.spec, probe.reading, deadline)
-                    raise
-            except CatalogDiffers as differs:
-                sent = KnownCatalog(differs.catalog)
-            if sent.version >= self.catalog.version:
-                self.catalog = sent
-            catalog = planning.learn(sent, self.catalog)
-        raise error_for(Reason.INDEX_NOT_READY, "the indexes of the query keep changing")
+                return await answer(await self.next())
+            except (CatalogDiffers, RingholdError) as error:
+                await self.revise(error)

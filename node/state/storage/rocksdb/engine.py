@@ -190,6 +190,7 @@ class RocksdbEngine:
                 self._garbage.count(batch)
                 self._gaps.note_write(batch)
                 self._reclaimer.written_bytes += size
+                self._pin_views()
                 self._database.write(native)
                 self._syncs.written += 1
 
@@ -309,12 +310,18 @@ class RocksdbEngine:
                 self._syncs.sync_now()
         self._failure.record(EngineFailed(f"the storage engine in {self._directory} is closed"))
 
+    def _pin_views(self) -> None:
+        """Call this before any row changes, so that open views keep the rows that they have now."""
+        for view in self._views:
+            view.pin()
+
     async def _ingest(self, prefix: bytes, path: Path, check: Callable[[], None]) -> None:
         """Add a table file (`TableImport.ingest`). It bypasses the WAL, so the batches before it are synced first."""
         await self.sync()
         while True:
             check()
             with self._write_lock, self._guard:
+                self._pin_views()
                 if try_ingest(self._database, path):
                     self._gaps.by_prefix.pop(prefix, None)
                     self._reclaimer.written_bytes += self._config.table_bytes  # the engine is not idle

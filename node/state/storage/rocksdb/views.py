@@ -95,7 +95,11 @@ class BoundedCursor:
 
 
 class RocksdbView:
-    """Two iterators, which see the state at their creation: one with a bound, and an *impatient* one without."""
+    """Two iterators and a snapshot, which see the state at their creation. The *impatient* iterator has no bound.
+
+    Most views need only one of the three, and are closed before anything is written. So a view creates its iterators
+    when it uses them, and the engine *pins* it before any row changes, which creates the rest.
+    """
 
     def __init__(
         self, *, database: Rdict, guard: EngineCallGuard, views: "dict[RocksdbView, None]", gaps: Gaps
@@ -104,26 +108,30 @@ class RocksdbView:
         self._database = database
         self._sequence = database.latest_sequence_number()
         """Taken before the iterators. While it is the latest one, the database still is as they see it."""
-        options = _view_options()
-        options.set_max_skippable_internal_keys(SKIPPED_MAX)
-        self._iterators: tuple[BoundedCursor, RdictIter] | None = BoundedCursor(database), database.iter(options)
-        self._snapshot: Snapshot | None = database.snapshot()
+        self._bounded: BoundedCursor | None = None
+        self._impatient: RdictIter | None = None
+        self._snapshot: Snapshot | None = None
         """Serves lookups, which use the Bloom filters. A seek would read a block of each level, which may be cold."""
         self._guard = guard
         self._views = views
         views[self] = None
 
+    def pin(self) -> None:
+        if self._snapshot is None:
+            self._bounded_cursor()
+            self._impatient_iterator()
+            self._snapshot = self._database.snapshot()
+
     def get(self, key: bytes) -> bytes | None:
         return self.get_many((key,))[0]
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        if self._snapshot is None:
-            raise ViewClosed("the view is closed")
+        self._check_open()
         with self._guard:
-            if self._is_current():  # one call for all keys is faster
+            if self._snapshot is None or self._is_current():  # one call for all keys is faster
                 values = self._database.get(list(keys))
                 assert isinstance(values, list), "a list of keys gives a list of values"
-                if self._is_current():  # another thread may write
+                if self._snapshot is None or self._is_current():  # another thread may write
                     return values
             found: list[bytes | None] = [None] * len(keys)
             for position, key in enumerate(keys):
@@ -133,29 +141,32 @@ class RocksdbView:
         return found
 
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
-        cursor, _ = self._open_iterators()
+        self._check_open()
         values = ScannedValues(bytes_max)
         cut = self._behind_gaps(ranges := [(start, end)])
         with self._guard:
             if reverse:
                 keys = self._backward(*cut[0], limit, values)
             else:
-                keys = _forward(cursor.up_to(end), *cut[0], limit, values)
+                keys = _forward(self._bounded_cursor().up_to(end), *cut[0], limit, values)
             if limit > 0:
                 self._note_gaps(ranges, cut, [keys], reverse)
         return list(zip(keys, values.read, strict=True))
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
-        cursor, _ = self._open_iterators()
+        self._check_open()
         cut = self._behind_gaps(ranges)
         with self._guard:
-            found = [self._backward(*each, limit, None) for each in cut] if reverse else cursor.keys_of(cut, limit)
+            if reverse:
+                found = [self._backward(*each, limit, None) for each in cut]
+            else:
+                found = self._bounded_cursor().keys_of(cut, limit)
             if limit > 0:
                 self._note_gaps(ranges, cut, found, reverse)
         return found
 
     def close(self) -> None:
-        self._iterators = self._snapshot = None
+        self._bounded = self._impatient = self._snapshot = None
         self._views.pop(self, None)
 
     def _behind_gaps(self, ranges: Sequence[KeyRange]) -> Sequence[KeyRange]:
@@ -180,7 +191,7 @@ class RocksdbView:
                 self._gaps.add(start, first, self._sequence)
 
     def _has_many_tombstones_at(self, start: bytes) -> bool:
-        _, impatient = self._open_iterators()
+        impatient = self._impatient_iterator()
         impatient.seek(start)
         with ExpectedStatus("Result incomplete"):
             impatient.status()
@@ -191,10 +202,21 @@ class RocksdbView:
         is_current: bool = self._database.latest_sequence_number() == self._sequence
         return is_current
 
-    def _open_iterators(self) -> tuple[BoundedCursor, RdictIter]:
-        if self._iterators is None:
+    def _check_open(self) -> None:
+        if self not in self._views:
             raise ViewClosed("the view is closed")
-        return self._iterators
+
+    def _bounded_cursor(self) -> BoundedCursor:
+        if self._bounded is None:
+            self._bounded = BoundedCursor(self._database)
+        return self._bounded
+
+    def _impatient_iterator(self) -> RdictIter:
+        if self._impatient is None:
+            options = _view_options()
+            options.set_max_skippable_internal_keys(SKIPPED_MAX)
+            self._impatient = self._database.iter(options)
+        return self._impatient
 
     def _backward(self, start: bytes, end: bytes, limit: int, values: ScannedValues | None) -> list[bytes]:
         """Like `_forward`, from the end of the range.
@@ -202,7 +224,7 @@ class RocksdbView:
         The impatient iterator gives up in a long run of tombstones, and does not tell where. The scan then looks for
         the first row of the range, forwards, and continues down to that row and no further.
         """
-        cursor, impatient = self._open_iterators()
+        impatient = self._impatient_iterator()
         keys = _down_to(impatient, start, end, limit, values)
         if len(keys) == limit or impatient.valid():
             return keys
@@ -210,6 +232,7 @@ class RocksdbView:
             impatient.status()
             return keys
         end = keys[-1] if keys else end
+        cursor = self._bounded_cursor()
         rows = cursor.up_to(end)
         if first := cursor.keys_of([(start, end)], 1)[0]:
             keys += _down_to(rows, first[0], end, limit - len(keys), values)

@@ -32,7 +32,7 @@ from .tables import Statement
 
 KEYS_PER_SELECT_MAX = 64
 RANGES_PER_SELECT_MAX = 16
-JOINED_LIMIT_MAX = 16
+JOINED_LIMIT_MAX = 64
 """Short scans share a statement. That halves the time of a seek, but makes each key costlier."""
 WATCH_S = 0.5
 

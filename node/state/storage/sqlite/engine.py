@@ -97,6 +97,7 @@ class SqliteEngine:
             return
         pages = changed_pages(batch)
         self._file.make_room(pages)
+        self._file.pin_views()
         with self._maintenance.lock:
             self._file.commit(batch, pages)
             self._syncs.written += 1
@@ -207,6 +208,7 @@ class SqliteEngine:
         except EngineFailed as failure:
             self._file.failure.record(failure)
             raise
+        self._file.pin_views()  # the old file stays until its pinned views are closed
         self._replaced, self._file = self._file, rewrite.target
         self._maintenance = Maintenance(self._file, self._config)
 

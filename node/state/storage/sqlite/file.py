@@ -1,7 +1,7 @@
 """One open SQLite file with its connections, its views and its WAL. An engine has a second one during a rewrite."""
 
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
@@ -15,14 +15,21 @@ from .connections import PrefetchReaders, SqliteReader, SqliteWriter
 from .settings import SqliteConfig
 from .wal import WriteAheadLog
 
+SHARED_READS_MAX = 4
+"""A view makes this many reads without a transaction. Each takes the file's lock, which a transaction takes once."""
+
 
 class SqliteView:
-    """A read transaction on one of the engine's pooled connections."""
+    """A view that reads the present rows through the file's own connection, until it is *pinned*.
 
-    def __init__(self, reader: SqliteReader, release: Callable[["SqliteView", SqliteReader], None]) -> None:
-        self._reader: SqliteReader | None = reader
-        self._release = release
-        reader.begin()
+    Most views are closed after one or two reads, before anything is written. The others are pinned: they begin a read
+    transaction on one of the pooled connections.
+    """
+
+    def __init__(self, file: "SqliteFile") -> None:
+        self._file = file
+        self._reader: SqliteReader | None = file.reader
+        self._reads = 0
 
     def get(self, key: bytes) -> bytes | None:
         return self._open_reader().get(key)
@@ -36,14 +43,19 @@ class SqliteView:
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         return self._open_reader().scan_keys(ranges, limit, reverse)
 
+    def pin(self) -> None:
+        if self._reader is self._file.reader:
+            self._reader = self._file.begin_view(self)
+
     def close(self) -> None:
-        if self._reader is None:
-            return
         reader, self._reader = self._reader, None
-        reader.end()
-        self._release(self, reader)
+        if reader is not None:
+            self._file.end_view(self, reader)
 
     def _open_reader(self) -> SqliteReader:
+        self._reads += 1
+        if self._reads > SHARED_READS_MAX:
+            self.pin()
         if self._reader is None:
             raise ViewClosed("the view was closed, or retained too much of the write-ahead log")
         return self._reader
@@ -58,7 +70,8 @@ class SqliteFile:
     def __init__(self, path: Path, config: SqliteConfig) -> None:
         self.path = path
         self.failure = StickyFailure()
-        self.views: dict[SqliteView, None] = {}  # oldest first
+        self.views: dict[SqliteView, None] = {}  # the pinned ones, oldest first
+        self._unpinned: dict[SqliteView, None] = {}
         self._config = config
         self._idle: list[SqliteReader] = []
         self._is_discarded = False
@@ -117,13 +130,39 @@ class SqliteFile:
             self.log.sync()
 
     def snapshot(self) -> SqliteView:
+        self.failure.check()
+        view = SqliteView(self)
+        self._unpinned[view] = None
+        return view
+
+    def pin_views(self) -> None:
+        """Call this before any row changes, so that open views keep the rows that they have now."""
+        for view in list(self._unpinned):
+            view.pin()
+
+    def begin_view(self, view: SqliteView) -> SqliteReader:
         if len(self.views) >= self._config.views_max:
             next(iter(self.views)).close()
         with self.recording_failure():
             reader = self._idle.pop() if self._idle else self._open_reader()
-        view = SqliteView(reader, self._release_view)
-        self.views[view] = None
-        return view
+        try:
+            reader.begin()
+        except EngineFailed:
+            reader.close()
+            raise
+        self.views[view] = self._unpinned.pop(view)
+        return reader
+
+    def end_view(self, view: SqliteView, reader: SqliteReader) -> None:
+        if reader is self.reader:
+            del self._unpinned[view]
+            return
+        reader.end()
+        del self.views[view]
+        if len(self._idle) < self._config.idle_views_max:
+            self._idle.append(reader)
+        else:
+            reader.close()
 
     def close_views(self) -> None:
         self.log.is_too_long = False
@@ -133,7 +172,8 @@ class SqliteFile:
     def close(self) -> None:
         """Close all connections, but after a failure not the writer's (see `SqliteWriter.abandon`)."""
         with self._opened:
-            self.close_views()
+            for view in [*self._unpinned, *self.views]:
+                view.close()
         self.failure.record(EngineFailed(f"the storage engine in {self.path.parent} is closed"))
 
     def close_for_deletion(self) -> None:
@@ -162,13 +202,6 @@ class SqliteFile:
             self._writer.close()
         else:
             self._writer.abandon()
-
-    def _release_view(self, view: SqliteView, reader: SqliteReader) -> None:
-        del self.views[view]
-        if len(self._idle) < self._config.idle_views_max:
-            self._idle.append(reader)
-        else:
-            reader.close()
 
     def _close_idle(self) -> None:
         while self._idle:

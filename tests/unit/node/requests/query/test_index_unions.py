@@ -53,7 +53,7 @@ class Leader:
     def _run(self, read, spec):
         indexes = self._group.state_machine.indexes
         if self._narrows():
-            spec = finished(narrowed(spec, indexes.outline(self._group.rows), [indexes.array_fields.known]))
+            spec = finished(narrowed(spec, indexes.outline(self._group.rows), [indexes.array_fields.facts.arrays]))
         answer = finished(read(read_as_one(self._view, spec.source), [GROUP], spec, {}))
         self.examined += answer.examined
         return answer

@@ -54,7 +54,7 @@ def planned(definition, wanted, order=(), limit=100, examined_max=1_000, may_pla
 
 def narrowed(group, spec):
     indexes = group.state_machine.indexes
-    return finished(narrowing.narrowed(spec, indexes.outline(group.rows), [indexes.array_fields.known]))
+    return finished(narrowing.narrowed(spec, indexes.outline(group.rows), [indexes.array_fields.facts.arrays]))
 
 
 def all_pages(group, view, spec, narrows):

@@ -38,7 +38,7 @@ REFUSED = encode_set(b"l", b"", (), Condition(ConditionKind.VERSION, 99))
 
 def known(group):
     """As after a restart or a copy."""
-    return RecordStateMachine(group=GROUP, state=load_state(group.rows, GROUP)).indexes.array_fields.known
+    return RecordStateMachine(group=GROUP, state=load_state(group.rows, GROUP)).indexes.array_fields.facts.arrays
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_writes_are_noted(operations, expected):
     group = IndexedGroup(INDEX)
     group.apply(encode_backup_command(BackupCommand(revision_floor=10, restore_id=bytes(16))))
     group.apply(group.derived(*operations))
-    assert known(group) == expected <= group.state_machine.indexes.array_fields.known
+    assert known(group) == expected <= group.state_machine.indexes.array_fields.facts.arrays
 
 
 def test_a_replica_that_postpones_rows_notes_the_same():
@@ -123,7 +123,7 @@ NESTED = b'{"a": [[1]]}'
 
 
 def nested(group):
-    return RecordStateMachine(group=GROUP, state=load_state(group.rows, GROUP)).indexes.array_fields.nested
+    return RecordStateMachine(group=GROUP, state=load_state(group.rows, GROUP)).indexes.array_fields.facts.nested
 
 
 @pytest.mark.parametrize(

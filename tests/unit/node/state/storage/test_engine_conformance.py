@@ -205,6 +205,24 @@ def test_view_is_immutable(engine: Engine) -> None:
     second.close()
 
 
+@pytest.mark.parametrize("reads_before", [0, 1, 4, 5])
+def test_a_view_keeps_its_rows_however_it_was_read_before_a_write(engine: Engine, reads_before: int) -> None:
+    """Engines set a view up only as far as its reads need it, and must do the rest before they write."""
+    engine.write(batch_of((b"a", b"1"), (b"b", b"1")))
+    reads = [
+        (lambda view: view.get(b"a"), b"1"),
+        (lambda view: view.scan_keys([(b"a", b"z")], limit=9), [[b"a", b"b"]]),
+        (lambda view: view.scan(b"a", b"z", limit=1, reverse=True), [(b"b", b"1")]),
+    ]
+    views = [engine.snapshot() for _ in reads]
+    for view, (read, expected) in zip(views, reads, strict=True):
+        assert [read(view) for _ in range(reads_before)] == [expected] * reads_before
+    engine.write(batch_of((b"a", b"2"), (b"c", b"2"), deletes=(b"b",)))
+    for view in views:
+        assert [read(view) for read, _ in reads] == [expected for _, expected in reads]
+        view.close()
+
+
 def test_scan_keys(engine: Engine) -> None:
     """Returns the keys of one scan per range: empty, overlapping and in any order, as of the view."""
     engine.write(batch_of(*((key, key * 2) for key in (b"d", b"a", b"c", b"b", b"\x01z", b"\x02"))))

@@ -174,7 +174,7 @@ def test_open_view_is_closed_when_the_wal_is_too_long(engine: SqliteEngine, tmp_
     engine.write(batch_number(0))
     view = engine.snapshot()
     number = longest = 0
-    while view in engine._file.views:
+    while not number or view in engine._file.views:
         number += 1
         engine.write(batch_number(number))
         if number % 50 == 0:
@@ -192,8 +192,9 @@ def test_open_view_is_closed_when_the_wal_is_too_long(engine: SqliteEngine, tmp_
 
 
 def test_number_of_views_is_limited(engine: SqliteEngine) -> None:
-    """Above `views_max` the oldest view is closed."""
+    """If more than `views_max` must keep old rows, the oldest view is closed."""
     views = [engine.snapshot() for _ in range(SMALL.views_max + 1)]
+    engine.write(batch_number(0))
     with pytest.raises(ViewClosed):
         views[0].get(b"k")
     assert [view.get(b"k") for view in views[1:]] == [None] * SMALL.views_max
