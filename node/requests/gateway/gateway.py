@@ -40,13 +40,12 @@ from ...state.statemachine.levels import check_enabled
 from ...state.statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..query.borrowed_readings import Lenders
 from ..query.execution.aggregates import Aggregates
-from ..query.execution.coalesced_lookups import LookupCoalescer
+from ..query.execution.coalesced_lookups import LookupCoalescer, PageCall
 from ..query.execution.guarded_queries import GuardedQueries
 from ..query.execution.index_pages import IndexPages, index_sizes
 from ..query.execution.partial_results import offers_partial_results
 from ..query.execution.pipeline import Pipeline
 from ..query.execution.query_pages import QueryService
-from ..query.execution.responses import mark_as_stale
 from ..query.execution.scan_pages import scan_page
 from ..query.execution.scatter_gather import ScatterGather
 from ..query.execution.sort_fields import SortFieldCheck
@@ -363,17 +362,8 @@ class Gateway:
         user: Permissions | None = None,
         large_lane: LargeLaneEntry | None = None,
     ) -> kv_pb2.GetByIndexResponse:
-        """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest.
-
-        `IndexPages.page` does the work. The coalescer calls it, perhaps once for several concurrent lookups.
-        """
-        page = self._filtered_index_page if request.filter else self._index_pages.page
-        return await self.coalescer.page(page, request, deadline, user, self._weight_for(large_lane))
-
-    def _filtered_index_page(
-        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
-    ) -> Awaitable[kv_pb2.GetByIndexResponse]:
-        return self._lenders.run(request, lambda it: self._index_pages.page(it, deadline, user, weight), deadline)
+        """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
+        return await self.coalescer.page(request, PageCall(deadline, user, self._weight_for(large_lane)))
 
     async def query(
         self,
@@ -386,17 +376,7 @@ class Gateway:
         if request.with_read_token or request.own_writes:
             answer = partial(self._guarded_queries.answer, turn_key=key_of_query(request.criteria))
             return await self._borrowing(answer, request, deadline, user)
-        return await self.coalescer.page(self._query_page, request, deadline, user, self._weight_for(large_lane))
-
-    async def _query_page(
-        self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
-    ) -> queries_pb2.QueryResponse:
-        is_offered = offers_partial_results(request, user)
-        response = await self._borrowing(self._query_pages.page, request, deadline, user, weight)
-        response.offers_shares = is_offered
-        if request.consistency == kv_pb2.CONSISTENCY_STALE:
-            mark_as_stale(response)
-        return response
+        return await self.coalescer.page(request, PageCall(deadline, user, self._weight_for(large_lane)))
 
     async def aggregate(
         self,
@@ -503,10 +483,20 @@ class Gateway:
         self._lenders = Lenders(scatter_gather=self._scatter_gather, planner=self._planner, topology=self._topology)
         self._known_large_queries: set[int] = set()
         self.routes = self._pipeline.routes
-        self.coalescer = LookupCoalescer(limits=self.limits, clock=self.router.clock)
-        self._index_pages = IndexPages(pipeline=self._pipeline, planner=self._planner, topology=self._topology)
+        self._index_pages = IndexPages(
+            pipeline=self._pipeline, planner=self._planner, lenders=self._lenders, topology=self._topology
+        )
         sort_fields = SortFieldCheck(self._pipeline)
-        self._query_pages = QueryService(pipeline=self._pipeline, planner=self._planner, sort_fields=sort_fields)
+        self._query_pages = QueryService(
+            pipeline=self._pipeline,
+            planner=self._planner,
+            lenders=self._lenders,
+            topology=self._topology,
+            sort_fields=sort_fields,
+        )
+        self.coalescer = LookupCoalescer(
+            index_pages=self._index_pages, query_pages=self._query_pages, limits=self.limits, clock=self.router.clock
+        )
         self._guarded_queries = GuardedQueries(
             scatter_gather=self._scatter_gather, planner=self._planner, turns=self.turns, sort_fields=sort_fields
         )
@@ -520,7 +510,11 @@ class Gateway:
         self._range_deletes = RangeDeletes(router=self.router, limits=limits, rng=rng)
         self._key_pages = KeyPages(pipeline=self._pipeline, planner=self._planner, submitter=self.submitter, rng=rng)
         self._first_patches = FirstPatches(
-            query=self._query_pages.page, submitter=self.submitter, pages=self._key_pages, limits=limits, rng=rng
+            query=self._query_pages.page_as_written,
+            submitter=self.submitter,
+            pages=self._key_pages,
+            limits=limits,
+            rng=rng,
         )
 
 

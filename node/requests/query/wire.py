@@ -4,7 +4,7 @@ A gateway (execution/scatter_gather.py) encodes the query and decodes the answer
 does the reverse. Nodes of different releases talk to each other, so both sides check what they decode.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import asdict
 
@@ -62,18 +62,20 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         with_records=spec.result.with_records,
         bytes_max=spec.limits.bytes_max,
         count_only=spec.result.count_only,
-        where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.test.where],
+        where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.test.where] or None,
         examined_max=spec.limits.examined_max,
         all_indexes=spec.source.all_indexes,
-        key_prefixes=spec.test.key_prefixes,
+        key_prefixes=spec.test.key_prefixes or None,
         joint_slices_max=0 if spec.budget.may_stop else None,
         began_at=spec.budget.began_at,
     )
     if spec.budget.small_slices != SMALL_QUERY_MAX:
         query.small_slices = spec.budget.small_slices
+    for name, index_id in spec.source.declared.items():
+        query.declared[name] = index_id
     if (
         spec.source.ranges
-        or spec.source.declared
+        or spec.source.united
         or spec.test.hash_tag
         or spec.result.counted_fields
         or spec.result.fields
@@ -82,7 +84,6 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         query.fields.extend(spec.result.fields)
         query.once = spec.test.once
         _encode_ranges(query, spec.source)
-        query.declared.update(spec.source.declared)
         query.hash_tag, query.counted_fields = spec.test.hash_tag, spec.result.counted_fields
     if spec.test.filter is not None:
         query.filter = spec.test.filter.text
@@ -121,7 +122,7 @@ def decode_query(request: QueryRequest) -> QuerySpec:
             ranges=united_ranges(each.ranges for each in united) if united else _decode_bounds(request.ranges),
             united=united,
             order_fields=request.order_fields,
-            declared=dict(request.declared),
+            declared=_as_dict(request.declared),
             merged_fields=request.merged_fields,
             outdated_from=request.outdated_from,
             all_indexes=request.all_indexes,
@@ -162,12 +163,12 @@ def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: Quer
     found, refused, behind_ms, lost, counts, slices = answer
     reply = QueryReply(
         pairs=[pair for pair, _ in found.matches],
-        rows=[row for _, row in found.matches] if request.with_records else (),
+        rows=[row for _, row in found.matches] if request.with_records else None,
         has_more=found.has_more,
-        refused_groups=refused,
-        leader_hints=leader_hints,
+        refused_groups=refused or None,  # protobuf builds a container even for an empty list
+        leader_hints=leader_hints or None,
         behind_ms=behind_ms,
-        lost_groups=lost,
+        lost_groups=lost or None,
         examined=found.examined,
         read_until=found.read_until,
         is_narrowed=found.is_narrowed,
@@ -175,9 +176,9 @@ def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: Quer
         sort_ties=found.sort_ties,
         absent_sort_fields=found.absent_sort_fields,
         index_has_all_matches=found.index_has_all_matches,
-        next_in_time=found.next_in_time,
+        next_in_time=found.next_in_time or None,
         slices=slices,
-        shortcuts=found.shortcuts,
+        shortcuts=found.shortcuts or None,
         examined_besides=found.examined_besides,
     )
     for group, pairs, last, indexes, values, mark in counts:
@@ -234,7 +235,7 @@ def decode_answer(sent: QueryReply) -> NodeAnswer | None:
         sent.absent_sort_fields,
         sent.index_has_all_matches,
         tuple(sent.next_in_time),
-        dict(sent.shortcuts),
+        _as_dict(sent.shortcuts),
         sent.examined_besides,
     )
     behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
@@ -368,6 +369,11 @@ def _decode_aggregate(request: QueryRequest) -> AggregateSpec:
         raise _invalid("the aggregate has options of another query")
     indexes = tuple(sent.indexes[:DEFINITIONS_MAX])
     return AggregateSpec(decode_aggregation(sent.aggregation), sent.prefix, sent.hash_tag, dict(sent.after), indexes)
+
+
+def _as_dict(sent: Mapping[str, int]) -> dict[str, int]:
+    """`dict(sent)` runs several Python functions of `collections.abc`, even for an empty map."""
+    return {name: sent[name] for name in sent}
 
 
 def _invalid(message: str) -> RingholdError:

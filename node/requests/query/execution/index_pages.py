@@ -9,7 +9,7 @@ page begins, and a checksum of the plan, so that it can't continue another query
 number of matches, in total or by value, which also comes in pages. See docs/internals/query-execution.md.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -32,6 +32,7 @@ from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import Topology
 
 from ...router.records import fill_record
+from ..borrowed_readings import Lenders
 from ..large_queries import QueryWeight
 from ..planning.planner import Planner
 from ..planning.plans import Plan, Reading, groups_of, reading_of
@@ -62,12 +63,23 @@ TOTAL = Grouping(0, shows_last_field=False)
 class IndexPages:
     """Answers the GetByIndex requests of one gateway. `topology` returns the newest topology."""
 
-    def __init__(self, *, pipeline: Pipeline, planner: Planner, topology: Callable[[], Topology]) -> None:
+    def __init__(
+        self, *, pipeline: Pipeline, planner: Planner, lenders: Lenders, topology: Callable[[], Topology]
+    ) -> None:
+        self._lenders = lenders
         self._pipeline = pipeline
         self._planner = planner
         self._topology = topology
 
-    async def page(
+    def page(
+        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
+    ) -> Awaitable[kv_pb2.GetByIndexResponse]:
+        """Answer a request. One with a filter first borrows the readings of indexes. Raises as `_page`."""
+        if not request.filter:
+            return self._page(request, deadline, user, weight)
+        return self._lenders.run(request, lambda it: self._page(it, deadline, user, weight), deadline)
+
+    async def _page(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
     ) -> kv_pb2.GetByIndexResponse:
         """Plan the query, and read a page by that plan. Raises as `Plans` and `index_page`."""

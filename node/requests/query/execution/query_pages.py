@@ -1,6 +1,6 @@
 """Serves the Query call, which gives a filter and an order, and leaves the choice of an index to the planner.
 
-`QueryService.page` checks the request and decodes its page token. It passes a plan to `_answer`, which
+`QueryService.page_as_written` checks the request and decodes its page token. It passes a plan to `_answer`, which
 reads one page through the pipeline (pipeline.py) and builds the response.
 
 A *pair* is an index value with a key, and gives a match its position. A page token holds a `QueryCursor`: the chosen
@@ -46,6 +46,7 @@ from ringhold.ring.access import Permissions
 from ringhold.ring.topology import Topology
 
 from ...router.records import fill_record, is_stale
+from ..borrowed_readings import Lenders
 from ..large_queries import QueryWeight
 from ..leader.refinements import INDEX_HAS_GAPS
 from ..planning.covered_filters import is_covered
@@ -59,7 +60,7 @@ from .coalescing_offers import may_be_coalesced
 from .counts import can_move
 from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
 from .offsets import Skipped, check_offset, page_after
-from .partial_results import NO_PARTIAL_RESULT
+from .partial_results import NO_PARTIAL_RESULT, offers_partial_results
 from .pipeline import Pipeline
 from .pipeline_types import (
     QueryContext,
@@ -70,7 +71,7 @@ from .pipeline_types import (
     page_limit,
     plan_checksum,
 )
-from .responses import describe, explain_choice, explain_sort, fill_messages, fill_stored
+from .responses import describe, explain_choice, explain_sort, fill_messages, fill_stored, mark_as_stale
 from .sort_fields import SortFieldCheck, check_sorted_times, check_times
 from .sort_warnings import SCANS_FOR_GAPS, warnings_of
 from .visible_matches import skipping_until
@@ -115,13 +116,36 @@ class QueryCall(msgspec.Struct, frozen=True):
 
 
 class QueryService:
-    def __init__(self, *, pipeline: Pipeline, planner: Planner, sort_fields: SortFieldCheck) -> None:
+    def __init__(
+        self,
+        *,
+        pipeline: Pipeline,
+        planner: Planner,
+        lenders: Lenders,
+        topology: Callable[[], Topology],
+        sort_fields: SortFieldCheck,
+    ) -> None:
+        self._lenders = lenders
+        self._topology = topology
         self._pipeline = pipeline
         self._sort_fields = sort_fields
         self._planner = planner
         self._sort_numbers = count()
 
     async def page(
+        self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
+    ) -> queries_pb2.QueryResponse:
+        """Answer a caller's request, with the readings that it borrows from indexes. Raises as `page_as_written`."""
+        is_offered = offers_partial_results(request, user)
+        response = await self._lenders.run(
+            request, lambda it: self.page_as_written(it, self._topology(), deadline, user, weight), deadline
+        )
+        response.offers_shares = is_offered
+        if request.consistency == kv_pb2.CONSISTENCY_STALE:
+            mark_as_stale(response)
+        return response
+
+    async def page_as_written(
         self,
         request: queries_pb2.QueryRequest,
         topology: Topology,
