@@ -32,6 +32,7 @@ from .tables import Statement
 
 KEYS_PER_SELECT_MAX = 64
 RANGES_PER_SELECT_MAX = 16
+SPARSE_RANGES_MAX = 64
 JOINED_LIMIT_MAX = 64
 """Short scans share a statement. That halves the time of a seek, but makes each key costlier."""
 WATCH_S = 0.5
@@ -184,13 +185,19 @@ class SqliteReader:
 
     def _scan_keys_together(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
         found: list[list[bytes]] = [[] for _ in ranges]
-        for at in range(0, len(ranges), RANGES_PER_SELECT_MAX):
-            for position, key in self.rows(
-                *tables.select_keys(ranges[at : at + RANGES_PER_SELECT_MAX], limit, reverse)
-            ):
-                found[at + position].append(key)
-        for keys in filter(None, found):  # SQL promises no order for a union
+        # A lookup has a range for each value in each group, and most are empty. Then one cheaper statement reads all.
+        may_be_sparse, keys_max = RANGES_PER_SELECT_MAX < len(ranges) <= SPARSE_RANGES_MAX, len(ranges) // 2
+        if may_be_sparse and len(rows := self.rows(*tables.select_all_keys(ranges, keys_max))) < keys_max:
+            for position, key in rows:
+                found[position].append(key)
+        else:
+            for at in range(0, len(ranges), RANGES_PER_SELECT_MAX):
+                some = ranges[at : at + RANGES_PER_SELECT_MAX]
+                for position, key in self.rows(*tables.select_keys(some, limit, reverse)):
+                    found[at + position].append(key)
+        for keys in filter(None, found):  # SQL promises no order
             keys.sort(reverse=reverse)
+            del keys[limit:]
         return found
 
     def scan_from(self, start: bytes, limit: int, bytes_max: int) -> list[Row]:

@@ -223,13 +223,14 @@ def test_a_view_keeps_its_rows_however_it_was_read_before_a_write(engine: Engine
         view.close()
 
 
-def test_scan_keys(engine: Engine) -> None:
+@pytest.mark.parametrize("is_sparse", [False, True])
+def test_scan_keys(engine: Engine, is_sparse: bool) -> None:
     """Returns the keys of one scan per range: empty, overlapping and in any order, as of the view."""
     engine.write(batch_of(*((key, key * 2) for key in (b"d", b"a", b"c", b"b", b"\x01z", b"\x02"))))
     view = engine.snapshot()
     engine.write(batch_of((b"bb", b""), deletes=(b"c",)))
     ranges = [(b"c", b"e"), (b"a", b"d"), (b"x", b"z"), (b"d", b"a"), (b"", b"\xff"), (b"b", b"b"), (b"a", b"d")]
-    ranges *= 5  # more than one statement of SQLite takes
+    ranges += [(b"x", b"y")] * 50 if is_sparse else ranges * 4  # SQLite reads many ranges in one of two ways
     for limit, reverse in product((0, 1, 2, 9, 99), (False, True)):
         scans = [view.scan(start, end, limit=limit, reverse=reverse) for start, end in ranges]
         assert scans[1] == [(key, key * 2) for key in ([b"c", b"b", b"a"] if reverse else [b"a", b"b", b"c"])][:limit]

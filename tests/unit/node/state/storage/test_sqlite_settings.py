@@ -91,6 +91,7 @@ def test_reads_are_compiled_once(tmp_path: Path) -> None:
     tables.prepare_file(tmp_path / "rows")
     statements = [each for each in vars(tables).values() if isinstance(each, str) and each.startswith("SELECT")]
     statements.append(tables.select_keys([(b"a", b"b"), (b"c", b"d")], 1, False)[0])
+    statements.append(tables.select_all_keys([(b"a", b"b"), (b"c", b"d")], 1)[0])
     compiled = []
     with closing(sqlite3.connect(tmp_path / "rows")) as connection:
         connection.set_authorizer(lambda action, *_: compiled.append(action) or sqlite3.SQLITE_OK)
