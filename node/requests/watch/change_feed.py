@@ -150,12 +150,12 @@ class ChangeFeed:
             await self._has_idle_tail.wait()
             await self._clock.sleep(ROUND_INTERVAL_S)
 
-    async def _extend(self, node: str, groups: list[int]) -> None:
+    async def _extend(self, node: str, groups: Sequence[int]) -> None:
         """Wait for the next changes of groups, and fetch more at once while the node has more."""
         tails = {group: self.positions.tails[group] for group in groups}
         try:
             while True:
-                self._rng.shuffle(groups)  # the first ones may fill the reply
+                groups = self._rng.sample(groups, len(groups))  # the first ones may fill the reply
                 question = HistoryQuestion(self, {group: tail.revision for group, tail in tails.items()})
                 # After a failed request this one does not wait, so that watchers soon know that the leader answers.
                 question.wait = all(self._clock.now() - tail.answered_at < WAIT_S for tail in tails.values())

@@ -15,7 +15,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from functools import cache
 from itertools import chain
-from itertools import chain
 from pathlib import Path
 from typing import Any, TypeAlias
 
