@@ -23,14 +23,14 @@ async def delete_filtered_range(
     pages: KeyPages, request: kv_pb2.DeleteRangeRequest, context: QueryContext
 ) -> kv_pb2.DeleteRangeResponse:
     selection = scanned(scan_of(request), context.topology, pages.limits)
-    count, token = await FilteredRangeDelete(pages, selection, context).run(request.page_token)
+    count, token = await FilteredRangeDelete(pages=pages, selection=selection, context=context).run(request.page_token)
     return kv_pb2.DeleteRangeResponse(count=count, next_page_token=token)
 
 
 class FilteredRangeDelete(BulkChange):
     """Its token has only a key as its position, so its walk always takes all partitions at once."""
 
-    def __init__(self, pages: KeyPages, selection: QuerySelection, context: QueryContext) -> None:
+    def __init__(self, *, pages: KeyPages, selection: QuerySelection, context: QueryContext) -> None:
         recheck = Recheck.of((), selection.plan.spec.test.filter)
         super().__init__(
             pages=pages, context=context, recheck=recheck, checksum=plan_checksum(selection.plan, "delete")
@@ -70,7 +70,7 @@ async def delete_by_criteria(
     if not request.criteria.filter:  # often a variable that was not set
         raise invalid_filter("a delete needs a filter; {} matches all records")
     check_criteria(request.criteria, pages.limits)
-    count, token = await CriteriaDelete(pages, request.criteria, context).run(request.page_token)
+    count, token = await CriteriaDelete(pages=pages, criteria=request.criteria, context=context).run(request.page_token)
     return queries_pb2.DeleteByCriteriaResponse(count=count, next_page_token=token)
 
 
@@ -86,7 +86,7 @@ class DeletePage(msgspec.Struct, array_like=True, frozen=True):
 class CriteriaDelete(BulkChange):
     """Each call plans the query again. If that chooses another index, the cursor is useless, and the walk begins."""
 
-    def __init__(self, pages: KeyPages, criteria: queries_pb2.Criteria, context: QueryContext) -> None:
+    def __init__(self, *, pages: KeyPages, criteria: queries_pb2.Criteria, context: QueryContext) -> None:
         wanted = parse_filter(criteria.filter)
         identity = [wanted.identity.encode(), criteria.prefix, criteria.hash_tag, b"%d" % context.topology.partitions]
         checksum = query_checksum("", "delete by criteria", identity, descending=False)

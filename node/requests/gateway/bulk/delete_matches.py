@@ -51,7 +51,8 @@ async def delete_matches(
         spec = spec.with_limits(matches_max=pages.limits.page_examined_max)
         selection = QuerySelection(plan._replace(spec=spec), bool(query.hash_tag), hides_keys=b"" not in prefixes)
         if not request.dry_run:
-            count, token = await IndexDelete(pages, selection, request.key_prefix, context).run(request.page_token)
+            delete = IndexDelete(pages=pages, selection=selection, key_prefix=request.key_prefix, context=context)
+            count, token = await delete.run(request.page_token)
             return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=token)
         if request.walk:  # for a client that tests and deletes the records itself
             checksum = plan_checksum(selection.plan, "walk", request.key_prefix)
@@ -70,7 +71,7 @@ class MatchesPage(PendingKeys):
 
 
 class IndexDelete(BulkChange):
-    def __init__(self, pages: KeyPages, selection: QuerySelection, key_prefix: bytes, context: QueryContext) -> None:
+    def __init__(self, *, pages: KeyPages, selection: QuerySelection, key_prefix: bytes, context: QueryContext) -> None:
         self._selection = selection
         self._plan = _matching_once(selection.plan)
         self._test = self._plan.spec.test

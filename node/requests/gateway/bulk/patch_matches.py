@@ -41,7 +41,7 @@ NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
 async def patch_matches(pages: KeyPages, request: PatchMatchesRequest, context: QueryContext) -> PatchMatchesResponse:
     """Patch one page of matches. A dry run counts them."""
     check_criteria(request.criteria, pages.limits)
-    patch = CriteriaPatch(pages, request, context)
+    patch = CriteriaPatch(pages=pages, request=request, context=context)
     # Only the first call checks the names. It changes nothing, so no run is refused halfway.
     if not request.page_token:
         await check_patch_names([request.edits])
@@ -71,7 +71,7 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
 class CriteriaPatch(BulkChange):
     """Collects in `response` the records that are left to the client, and the count of a dry run."""
 
-    def __init__(self, pages: KeyPages, request: PatchMatchesRequest, context: QueryContext) -> None:
+    def __init__(self, *, pages: KeyPages, request: PatchMatchesRequest, context: QueryContext) -> None:
         criteria, partitions = request.criteria, b"%d" % context.topology.partitions
         wanted = parse_filter(criteria.filter or "{}")
         recheck = recheck_of(request, wanted.text, pages.limits)
