@@ -24,6 +24,7 @@ node. Checkpoints then start earlier, and if that is not enough, the writer wait
 
 import os
 import sqlite3
+import struct
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack
@@ -43,8 +44,13 @@ WAIT_SHARE_OF_FREE = 4
 """A checkpoint starts, or the writer waits for one, when the WAL is this part of the free space. The length of the WAL
 is an estimate, and a checkpoint needs as much space again if the database file grows."""
 
-_SALT_OFFSET = 16
-"""The offset of 8 bytes in the header of the WAL that change with each restart (SQLite's file format, section 4.1)."""
+CHECKS_PER_CHECKPOINT = 8
+"""While a WAL is shorter than its estimate, it is looked at this often for each `checkpoint_bytes` of the estimate."""
+
+_HEADER = struct.Struct(">8xI4x8s8x")
+"""The WAL's header has its page size, and a salt that changes with each restart (SQLite's file format, section 4.1)."""
+_FRAME_HEADER = struct.Struct(">8x8s8x")
+"""What precedes each page in the WAL. It has the salt of the time when it was written."""
 
 
 class WriteAheadLog:
@@ -108,12 +114,31 @@ class WriteAheadLog:
         return self._counted - self._counted_at_restart
 
     def count_pages(self, pages: int) -> None:
-        """Count the pages of a commit, under `write_lock`. Starts a checkpoint if it is due and none is running."""
+        """Count the pages of a commit, under `write_lock`. Starts a checkpoint if it is due and none is running.
+
+        `pages` is an estimate, with a page for each row. The rows of a bulk job share pages, and the same pages change
+        in many commits. A checkpoint that came too early would copy them again and again, so the WAL is asked first.
+        """
         self._counted += pages
         is_due = self._counted - self._counted_at_start >= self._pages_between
-        if is_due and (self._checkpoint is None or self._checkpoint.done()):
+        if not is_due or (self._checkpoint is not None and not self._checkpoint.done()):
+            return
+        if self._has_pages(self._pages_between):
             self._counted_at_start = self._counted
             self._checkpoint = self._executor.submit(self._run_checkpoint)
+        else:
+            self._counted_at_restart = self._counted - self._pages_between
+            self._counted_at_start = self._counted_at_restart + self._pages_between // CHECKS_PER_CHECKPOINT
+
+    def _has_pages(self, pages: int) -> bool:
+        """Whether this many were written since the last restart. The size of the file doesn't tell: it is reused."""
+        page_bytes, salt = self._header()
+        last = os.pread(self._file, _FRAME_HEADER.size, _HEADER.size + (pages - 1) * (_FRAME_HEADER.size + page_bytes))
+        return len(last) == _FRAME_HEADER.size and _FRAME_HEADER.unpack(last) == (salt,)
+
+    def _header(self) -> tuple[int, bytes]:
+        """The page size and the salt. They are zeros before the first commit."""
+        return _HEADER.unpack(os.pread(self._file, _HEADER.size, 0).ljust(_HEADER.size, b"\x00"))
 
     def has_room_for(self, pages: int) -> bool:
         """Whether the WAL may grow by this much. If not, `restart_now` makes as much room as possible."""
@@ -193,9 +218,9 @@ class WriteAheadLog:
 
     def _restart(self) -> bool:
         """Make the first commit after a complete copy, which restarts the WAL unless a reader uses it."""
-        salt = os.pread(self._file, 8, _SALT_OFFSET)
+        before = self._header()
         self._writer.commit_no_op()
-        if os.pread(self._file, 8, _SALT_OFFSET) == salt:
+        if self._header() == before:
             return False
         self._counted_at_start = self._counted_at_restart = self._counted
         self.is_too_long = False

@@ -158,6 +158,22 @@ async def test_wal_stays_small_with_syncs(engine: SqliteEngine, tmp_path: Path) 
     assert engine.get(b"last") == b"2999"
 
 
+def test_checkpoints_follow_the_pages_of_the_wal_and_not_the_rows(tmp_path: Path) -> None:
+    """The rows of a bulk job share pages, which each checkpoint copies once more."""
+    with closing(SqliteEngine(tmp_path, SqliteConfig(checkpoint_bytes=64 * PAGE_BYTES))) as engine:
+
+        def restarts_after(commits: range) -> int:
+            for number in commits:
+                engine.write(WriteBatch({b"%d" % row: b"%03d" % number for row in range(64)}))  # all in one page
+                engine._file.log.wait_for_checkpoint()
+            return log_restarts(tmp_path)
+
+        at_first = restarts_after(range(1))
+        assert restarts_after(range(1, 50)) == at_first
+        assert restarts_after(range(50, 100)) == at_first + 1  # the pages from before that restart do not count again
+        assert restarts_after(range(100, 150)) == at_first + 2
+
+
 def test_wal_stays_small_without_syncs(engine: SqliteEngine, tmp_path: Path) -> None:
     """The writer waits for checkpoints, so that the WAL can be restarted."""
     number = 0
