@@ -20,6 +20,7 @@ from .leader_service import LeaderSide
 from .query.execution.pipeline import Pipeline
 from .query.execution.scatter_gather import ScatterGather
 from .query.planning.planner import Planner
+from .router.forwarding import AnswerHere
 from .router.peer_service import PeerHandler, at_once, in_task
 from .router.retries import RetryConfig, RetryPolicy
 from .router.router import Router
@@ -41,6 +42,7 @@ class RequestServices:
         *,
         replication: Replication,
         exchange: Exchange,
+        answer_here: AnswerHere,
         proximity: Proximity,
         topology: Callable[[], Topology],
         limits: Limits,
@@ -66,6 +68,7 @@ class RequestServices:
             liveness=replication.liveness,
             proximity=proximity,
             exchange=exchange,
+            answer_here=answer_here,
             retry_policy=RetryPolicy(config=retries, clock=clock, rng=rng),
             rng=rng,
         )
@@ -79,9 +82,7 @@ class RequestServices:
             coordinator=coordinator, clock=clock, topology=topology, rng=rng, timeout_factor=factor
         )
         self.submitter = Submitter(router=router, claiming_writes=self.claiming_writes)
-        self.resolver = Resolver(
-            router=router, coordinator=coordinator, topology=topology, supervisor=supervisor, timeout_factor=factor
-        )
+        self.resolver = Resolver(router=router, topology=topology, supervisor=supervisor, timeout_factor=factor)
 
         # Queries, counts and watches
         scatter_gather = ScatterGather(router=router, local_queries=leader.queries, limits=limits)

@@ -1,7 +1,7 @@
 """A node that serves the gRPC methods for clients without a network. Only the system group is replaced by fakes."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
@@ -25,6 +25,7 @@ from ringhold.node.control.rebalance.admin_commands import AdminCommands
 from ringhold.node.control.rebalance.cluster_upgrade import ClusterUpgrade
 from ringhold.node.control.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.control.rebalance.topology_changes import run_inline
+from ringhold.node.requests.router.peer_service import at_once, in_task
 from ringhold.node.requests.watch.streams import Watches
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import Backends, handlers_of
@@ -85,7 +86,7 @@ class CallContext:
 
 @dataclass
 class LocalChanges:
-    """Replaces `TopologyChanges`, and the leader of the system group: each change applies to the same topology."""
+    """Replaces `TopologyChanges`: each change applies to the same topology."""
 
     topology: Topology
 
@@ -93,11 +94,6 @@ class LocalChanges:
         return self.topology, change(self.topology)
 
     dry_run = commit
-
-    async def call_leader(
-        self, _group: int, _deadline: float, local: Callable[[float], Awaitable[Any]], _remote: Callable[..., Any]
-    ) -> Any:
-        return await local(1.0)
 
     async def collect_with_sizes(self, topology: Topology) -> CollectedPlacements:
         return CollectedPlacements(topology)
@@ -148,6 +144,38 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     changes: Any = LocalChanges(replace(cluster.topology, access=rules))
     confirming: Any = [SimpleNamespace(node=each, topology_epoch=2**63) for each in cluster.topology.nodes]
     indexes = indexes_without_catalog(node.gateway.router, cluster.topology)
+    admin = AdminCommands(
+        topology_changes=changes,
+        placement_collector=changes,
+        cluster_upgrade=ClusterUpgrade(
+            topology_store=changes,
+            topology_changes=changes,
+            feature_levels=FeatureLevels(node_id="a", level_max=FEATURE_LEVEL, pin_level=ignore_level, transport=None),
+            members=lambda: (),
+            clock=clock,
+            log=lambda event, **figures: None,
+        ),
+        router=node.router,
+        member=lambda _: None,
+        run_in_thread=run_inline,
+        snapshot_bytes_per_s=1,
+    )
+    access = AccessCommands(
+        topology_changes=changes,
+        topology=lambda: changes.topology,
+        router=node.router,
+        members=lambda: confirming,
+        clock=clock,
+        tls_client_auth=False,
+    )
+    activity = ActivityLog(
+        node_name=cluster.topology.nodes[0].name, clock=clock, log=lambda _event, /, **_figures: None
+    )
+    node.service.handlers |= {
+        "change_topology": in_task(admin.serve),
+        "change_access": in_task(access.serve),
+        "activity_limit": at_once(activity.serve),
+    }
     backends = Backends(
         indexes=indexes,
         backups=cast("Any", Unused()),  # targets/backup_calls.py calls those of a whole node
@@ -158,41 +186,12 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
         purges=cast("Any", Unused()),  # targets/purges.py calls those of a whole node
         gateway=node.gateway,
         status=cast("Any", None),
-        activity=ActivityCollector(
-            own=ActivityLog(node_name="a", clock=clock, log=lambda _event, /, **_figures: None),
-            router=node.router,
-            topology=lambda: cluster.topology,
-            wait_s=1.0,
-        ),
+        activity=ActivityCollector(router=node.router, topology=lambda: cluster.topology, wait_s=1.0),
         explainer=KeyExplainer(
             topology_store=changes, router=node.router, leader_cache=node.leader_cache, limits=limits
         ),
-        admin=AdminCommands(
-            topology_changes=changes,
-            placement_collector=changes,
-            cluster_upgrade=ClusterUpgrade(
-                topology_store=changes,
-                topology_changes=changes,
-                feature_levels=FeatureLevels(
-                    node_id="a", level_max=FEATURE_LEVEL, pin_level=ignore_level, transport=None
-                ),
-                members=lambda: (),
-                clock=clock,
-                log=lambda event, **figures: None,
-            ),
-            router=changes,
-            member=lambda _: None,
-            run_in_thread=run_inline,
-            snapshot_bytes_per_s=1,
-        ),
-        access=AccessCommands(
-            topology_changes=changes,
-            topology=lambda: changes.topology,
-            router=changes,
-            members=lambda: confirming,
-            clock=clock,
-            tls_client_auth=False,
-        ),
+        admin=admin,
+        access=access,
         scrubs=cast("Any", SimpleNamespace(scrub=None)),
         secrets=ClusterSecrets([b"secret"]),
     )

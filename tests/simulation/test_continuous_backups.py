@@ -19,6 +19,7 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.cluster.peers.exchange import RequestLost
 from ringhold.node.control.backups.leader import BackupLeader
+from ringhold.node.requests.router.peer_service import in_task
 from ringhold.node.state.statemachine import consistent_snapshots, journals
 from ringhold.node.state.statemachine.modes import SLOTS_MAX
 from ringhold.node.state.storage.keyspace import Kind
@@ -194,15 +195,14 @@ async def test_a_beginning_that_fails_leaves_no_journal(monkeypatch):
     """Nobody knows its id, so it would take one of the few places until the end of its lease."""
     async with cluster(1) as made:
         node = made.node(0)
-        handlers = node.backups._peers.handlers
-        release = handlers["release"]
+        handlers = node.peer_service.handlers
 
         async def lose_reply(sent):
-            await release(sent)
+            await node.backups._leader.release(sent)
             raise RequestLost("a test")
 
         with monkeypatch.context() as patch:
-            patch.setitem(handlers, "release", lose_reply)
+            patch.setitem(handlers, "release", in_task(lose_reply))
             request = pb2.BeginInstantRequest(request_id=b"f" * 16, begins_journal=True)
             with pytest.raises(Unavailable):
                 await node.backups.begin(request, node._clock.now() + 1)

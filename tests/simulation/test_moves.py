@@ -148,7 +148,7 @@ def test_an_invalid_change_from_a_peer_is_refused() -> None:
 
     async def scenario(cluster: FaultFreeCluster) -> None:
         async def ask(node: RunningNode) -> object:
-            return await node.rebalancing.admin_commands.serve_forwarded(
+            return await node.rebalancing.admin_commands.serve(
                 Request(change_topology=ChangeTopologyRequest(change=b"\xff"))
             )
 

@@ -27,6 +27,7 @@ from ringhold.node.cluster.peers.packed_calls import unpacked_command
 from ringhold.node.cluster.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
 from ringhold.node.cluster.replication.groups import Groups
 from ringhold.node.cluster.replication.replication import NodeProcess, Replication
+from ringhold.node.control.admin.status import describe_leaders
 from ringhold.node.requests.gateway.gateway import Gateway
 from ringhold.node.requests.leader_service import LeaderSide
 from ringhold.node.requests.query.leader.local_query import LocalQueries
@@ -186,6 +187,7 @@ class SmallCluster:
         requests = RequestServices(
             replication=replication,
             exchange=cast("Exchange", FaultyExchange(node_id, self)),
+            answer_here=lambda request: service.answer(request),  # noqa: PLW0108 - it is built below
             proximity=Proximity(),
             topology=lambda: self.topology,
             limits=limits,
@@ -195,10 +197,7 @@ class SmallCluster:
             rng=rng,
         )
         requests.router.leader_cache.update_topology(self.topology)
-        handlers = {
-            **requests.peer_handlers(),
-            "describe": at_once(lambda _: Reply(describe=self.nodes[node_id].describe())),
-        }
+        handlers = {**requests.peer_handlers(), "describe": at_once(partial(self._describe, node_id))}
         service = PeerService(handlers, self.supervisor)
         for group in hosted_groups(engine):
             if group != SYSTEM_GROUP:
@@ -217,6 +216,10 @@ class SmallCluster:
             requests.leader_side,
             service,
         )
+
+    def _describe(self, node_id: str, sent: Request) -> Reply:
+        node = self.nodes[node_id]
+        return Reply(describe=describe_leaders(node.groups) if sent.describe.leaders_only else node.describe())
 
     def _replication(
         self, node_id: str, engine: MemoryEngine, rng: Random, requests: Callable[[], RequestServices]

@@ -24,7 +24,7 @@ from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Topology
 
 from ...base.runtime.clock import Clock, wall_clock_ms
 from ...cluster.membership.topology_follower import wait_until_adopted
-from ...requests.router.router import LeaderAttempt, Router
+from ...requests.router.router import Router
 from ...state.statemachine.levels import check_text_enabled
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
@@ -73,11 +73,9 @@ class AccessCommands:
         if any(isinstance(each, EndSession) for each in operations):
             self._admit_sign_out(operations, author)
 
-        async def forward(leader: LeaderAttempt) -> int:
-            forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))
-            return (await leader.send(forwarded)).change_access.epoch
-
-        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, lambda _: self._commit(request, author), forward)
+        change = ChangeAccessRequest(change=request.SerializeToString(), author=author)
+        _, reply = await self._router.call_leader(SYSTEM_GROUP, Request(change_access=change), deadline)
+        epoch = reply.change_access.epoch
         unconfirmed = await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
 
@@ -101,25 +99,16 @@ class AccessCommands:
 
     async def committed_epoch(self, deadline: float) -> int:
         """Ask the leader of the system group for the epoch of the newest rules. Raises RingholdError."""
+        _, reply = await self._router.call_leader(SYSTEM_GROUP, Request(epoch=EpochRequest()), deadline)
+        return reply.epoch.epoch
 
-        async def ask(leader: LeaderAttempt) -> int:
-            return (await leader.send(Request(epoch=EpochRequest()))).epoch.epoch
-
-        return await self._router.call_leader(
-            SYSTEM_GROUP, deadline, lambda _: self._topology_changes.committed_epoch(), ask
-        )
-
-    async def serve_forwarded(self, request: Request) -> Reply:
-        """Commit a change that another node forwarded to the leader. Raises what `_commit` raises."""
+    async def serve(self, sent: Request) -> Reply:
+        """Commit a change as the leader. Raises NotLeader, AccessDenied, ChangeRefused and Unavailable."""
         try:
-            change = auth_pb2.ChangeAccessRequest.FromString(request.change_access.change)
+            request = auth_pb2.ChangeAccessRequest.FromString(sent.change_access.change)
         except DecodeError as error:
             raise RingholdError("UNKNOWN_REQUEST", "the change can't be decoded") from error
-        author = request.change_access.author if request.change_access.HasField("author") else None
-        return Reply(change_access=ChangeAccessReply(epoch=await self._commit(change, author)))
-
-    async def _commit(self, request: auth_pb2.ChangeAccessRequest, author: Author | None) -> int:
-        """Return the epoch that has the change. Raises NotLeader, AccessDenied, ChangeRefused and Unavailable."""
+        author = sent.change_access.author if sent.change_access.HasField("author") else None
         operations = operations_of(request)
 
         def change(before: Topology) -> Topology:
@@ -133,7 +122,7 @@ class AccessCommands:
 
         with errors_for_clients():
             _, committed = await self._topology_changes.commit(change)
-        return committed.epoch
+        return Reply(change_access=ChangeAccessReply(epoch=committed.epoch))
 
     def _check_no_lockout(self, rules: AccessRules, author: Author) -> None:
         """Raises ChangeRefused if no token could change these rules again. A cluster may rely on certificates instead.

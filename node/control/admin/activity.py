@@ -124,7 +124,7 @@ class ActivityLog:
         self.keys, self.key_load = HeavyHitters(self._clock.now()), KeyLoadSamples(self._clock.now())
 
     def serve(self, request: Request) -> Reply:
-        """Answer another node."""
+        """Answer the node that collects the reports."""
         return Reply(activity=self.report(request.activity_limit).SerializeToString())
 
     def report(self, limit: int) -> ActivityResponse:
@@ -145,8 +145,7 @@ class ActivityLog:
 class ActivityCollector:
     """Implements `Cluster.Activity`."""
 
-    def __init__(self, *, own: ActivityLog, router: Router, topology: Callable[[], Topology], wait_s: float) -> None:
-        self._own = own
+    def __init__(self, *, router: Router, topology: Callable[[], Topology], wait_s: float) -> None:
         self._router = router
         self._topology = topology
         self._wait_s = wait_s
@@ -165,8 +164,6 @@ class ActivityCollector:
         return response
 
     async def _ask(self, node: NodeRecord, limit: int, timeout_s: float) -> ActivityResponse | SilentNode:
-        if node.id == self._router.node_id:
-            return self._own.report(limit)
         if not self._router.is_reachable(node.id):
             return SilentNode(name=node.name)
         try:

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ringhold.gossip.core.member import Member
 
 from ...context import NodeContext
@@ -15,16 +14,10 @@ from .status import ClusterStatusCollector, DescriptionCollector
 
 
 class Administration:
-    """The parts of this package. `describe` returns the description of this node."""
+    """The parts of this package."""
 
     def __init__(
-        self,
-        *,
-        context: NodeContext,
-        members: Callable[[], Sequence[Member]],
-        router: Router,
-        rebalancing: Rebalancing,
-        describe: Callable[[], DescribeReply],
+        self, *, context: NodeContext, members: Callable[[], Sequence[Member]], router: Router, rebalancing: Rebalancing
     ) -> None:
         settings, store, clock, cache = context.settings, context.topology_store, context.clock, router.leader_cache
         changes = rebalancing.topology_changes
@@ -36,9 +29,7 @@ class Administration:
             clock=clock,
             tls_client_auth=settings.tls_client_auth,
         )
-        self.descriptions = descriptions = DescriptionCollector(
-            describe=describe, router=router, timeout_factor=settings.timeout_factor
-        )
+        self.descriptions = descriptions = DescriptionCollector(router=router, timeout_factor=settings.timeout_factor)
         self.status = ClusterStatusCollector(
             node_id=settings.node.id,
             topology_store=store,
@@ -52,10 +43,7 @@ class Administration:
         )
         self.activity_log = ActivityLog(node_name=settings.node.name, clock=clock, log=context.log)
         self.activity = ActivityCollector(
-            own=self.activity_log,
-            router=router,
-            topology=lambda: store.topology,
-            wait_s=ANSWER_S_MAX * settings.timeout_factor,
+            router=router, topology=lambda: store.topology, wait_s=ANSWER_S_MAX * settings.timeout_factor
         )
         self.key_explainer = KeyExplainer(
             topology_store=store, router=router, leader_cache=cache, limits=settings.limits

@@ -16,7 +16,7 @@ from ringhold.ring.topology import QUOTA_BYTES_MAX, SYSTEM_GROUP, InvalidTopolog
 
 from ...cluster.membership.topology_follower import wait_until_adopted
 from ...context import NodeContext
-from ...requests.router.router import LeaderAttempt, Router
+from ...requests.router.router import Router
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from .quota_sums import QuotaSums
@@ -44,7 +44,7 @@ class QuotaCommands:
     async def change(
         self, request: usage_pb2.ChangeQuotaRequest, deadline: float, author: Author | None = None
     ) -> usage_pb2.ChangeQuotaResponse:
-        """Commit a change, and wait until the live nodes know it. Raises as `_commit`, and InvalidRequest."""
+        """Commit a change, and wait until the live nodes know it. Raises as `serve`, and InvalidRequest."""
         if not request.HasField("bytes_max") and not request.remove:
             raise change_invalid("a change of a quota has either `bytes_max` or `remove`")
         try:
@@ -53,18 +53,10 @@ class QuotaCommands:
             raise change_invalid(str(error)) from error
         bytes_max = None if request.remove else request.bytes_max
         change = peer_pb2.ChangeQuotaRequest(prefix=request.prefix, bytes_max=bytes_max, author=author)
-
-        async def forward(leader: LeaderAttempt) -> int:
-            reply = await leader.send(Request(change_quota=change))
-            return reply.change_quota
-
-        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, lambda _: self._commit(change), forward)
+        _, reply = await self._router.call_leader(SYSTEM_GROUP, Request(change_quota=change), deadline)
+        epoch = reply.change_quota
         await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return usage_pb2.ChangeQuotaResponse(epoch=epoch)
-
-    async def serve_forwarded(self, request: Request) -> Reply:
-        """Commit a change that another node has forwarded to the leader. Raises as `_commit`."""
-        return Reply(change_quota=await self._commit(request.change_quota))
 
     async def list_quotas(
         self, _request: usage_pb2.ListQuotasRequest, deadline: float, user: Permissions | None = None
@@ -90,8 +82,9 @@ class QuotaCommands:
         alive = [each for each in self._members() if each.state is MemberState.ALIVE and topology.node(each.node.id)]
         return [each.node.name for each in alive if each.topology_epoch < epoch]
 
-    async def _commit(self, request: peer_pb2.ChangeQuotaRequest) -> int:
-        """Return the epoch that has the change. Raises NotLeader, AccessDenied, ChangeRefused and Unavailable."""
+    async def serve(self, sent: Request) -> Reply:
+        """Commit a change as the leader. Raises NotLeader, AccessDenied, ChangeRefused and Unavailable."""
+        request = sent.change_quota
         author = request.author if request.HasField("author") else None
         bytes_max = request.bytes_max if request.HasField("bytes_max") else None
 
@@ -101,4 +94,4 @@ class QuotaCommands:
 
         with errors_for_clients():
             _, committed = await self._topology_changes.commit(change)
-        return committed.epoch
+        return Reply(change_quota=committed.epoch)

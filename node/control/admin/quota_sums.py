@@ -94,7 +94,7 @@ class QuotaSums:
         """This node's part of the bytes that a quota of `quotas` has left. Not positive if it is used up."""
         return (quota.bytes_max - sum(self._figures[quota.prefix].used_bytes.values())) / len(self._node_ids())
 
-    def serve(self, _request: Request | None = None) -> Reply:
+    def serve(self, _request: Request) -> Reply:
         """The usage counters of the partitions that this node leads."""
         counters = self._replication.usage_counters
         counters.follow_replicas()
@@ -135,7 +135,7 @@ class QuotaSums:
                 return
             quotas = self.quotas
             request = Request(quota_tallies=True)
-            replies = await ask_nodes(self._router, self._node_ids(), request, self.serve, self._answer_s_max)
+            replies = await ask_nodes(self._router, self._node_ids(), request, self._answer_s_max)
             for reply in replies.values():
                 self._take(reply.quota_tallies, asked_at)
             self._enforce()

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 
 from ringhold.api.errors import Reason, Unavailable
 from ringhold.api.limits import Limits
@@ -10,7 +9,6 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     DescribeReply,
     DescribeRequest,
     LedGroup,
-    Reply,
     Request,
     UnhealthyReplica,
 )
@@ -63,35 +61,28 @@ def describe_leaders(groups: Groups) -> DescribeReply:
 
 
 class DescriptionCollector:
-    """Collects the descriptions that all nodes give of themselves. `describe` returns that of this node."""
+    """Collects the descriptions that all nodes give of themselves."""
 
-    def __init__(self, *, describe: Callable[[], DescribeReply], router: Router, timeout_factor: float = 1.0) -> None:
+    def __init__(self, *, router: Router, timeout_factor: float = 1.0) -> None:
         self._timeout_factor = timeout_factor
-        self._describe = describe
         self._router = router
         self._leader_cache = router.leader_cache
         self._clock = router.clock
 
     async def collect(self, topology: Topology, wait_s: float, deadline: float) -> dict[str, DescribeReply]:
         """The description of each node that answers in time, by node id. Also updates the leader cache from them."""
-        return await self._collect(DescribeRequest(), self._describe, topology, wait_s, deadline)
+        return await self._collect(DescribeRequest(), topology, wait_s, deadline)
 
     async def collect_leaders(self, topology: Topology, wait_s: float, deadline: float) -> dict[str, DescribeReply]:
         """Like `collect`, but a description may have nothing but the terms and log times of its `led_groups`."""
-        describe = partial(describe_leaders, self._router.groups)
-        return await self._collect(DescribeRequest(leaders_only=True), describe, topology, wait_s, deadline)
+        return await self._collect(DescribeRequest(leaders_only=True), topology, wait_s, deadline)
 
     async def _collect(
-        self,
-        wanted: DescribeRequest,
-        describe: Callable[[], DescribeReply],
-        topology: Topology,
-        wait_s: float,
-        deadline: float,
+        self, wanted: DescribeRequest, topology: Topology, wait_s: float, deadline: float
     ) -> dict[str, DescribeReply]:
         timeout_s = max(0.001, min(wait_s * self._timeout_factor, deadline - self._clock.now()))
         nodes, request = [node.id for node in topology.nodes], Request(describe=wanted)
-        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(describe=describe()), timeout_s)
+        replies = await ask_nodes(self._router, nodes, request, timeout_s)
         answers = {node_id: reply.describe for node_id, reply in replies.items()}
         for node_id, answer in answers.items():
             for led in answer.led_groups:

@@ -1,8 +1,8 @@
 """Sends the requests of backups to the leaders and replicas of groups, on this node or another one."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from typing import Any, TypeAlias
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
@@ -11,26 +11,21 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 
 from ...cluster.peers.exchange import RequestLost
+from ...requests.router.forwarding import matching_reply
 from ...requests.router.records import unreadable
-from ...requests.router.router import LeaderAttempt, Router
+from ...requests.router.router import Router
 
 GROUPS_AT_ONCE = 64
 
-Handlers: TypeAlias = Mapping[str, Callable[[Request], Awaitable[Reply]]]
-
 
 class BackupPeers:
-    """Calls any node, including this one, whose `handlers` are named by their field in `Request.body`."""
+    """Calls any node, including this one."""
 
-    def __init__(self, router: Router, handlers: Handlers) -> None:
+    def __init__(self, router: Router) -> None:
         self.router = router
-        self.handlers = handlers
 
     async def call(self, node: str, group: int, request: Request, timeout_s: float) -> Reply:
         """Send a request to a node once. Raises the errors of router/failures.py."""
-        if node == self.router.node_id:
-            request.timeout_ms = max(1, int(timeout_s * 1000))
-            return await self.handlers[request.WhichOneof("body") or ""](request)
         return matching_reply(request, await self.router.request(node, group, request, timeout_s))
 
     async def ask_leader(
@@ -44,24 +39,8 @@ class BackupPeers:
 
     async def send_to_leader(self, asked: BackupRequest, deadline: float) -> tuple[str, BackupReply]:
         """Send a request to the leader of its group, with retries. Returns the leader and its reply."""
-        router, group = self.router, asked.group
-
-        async def local(timeout_s: float) -> tuple[str, BackupReply]:
-            reply = await self.call(router.node_id, group, Request(backup=asked), timeout_s)
-            return router.node_id, reply.backup
-
-        async def remote(leader: LeaderAttempt) -> tuple[str, BackupReply]:
-            request = Request(backup=asked)
-            return leader.node_id, matching_reply(request, await leader.send(request)).backup
-
-        return await router.call_leader(group, deadline, local, remote)
-
-
-def matching_reply(request: Request, reply: Reply) -> Reply:
-    """Returns the reply. Raises RequestLost if it answers another kind of request."""
-    if reply.WhichOneof("body") != request.WhichOneof("body"):
-        raise RequestLost("the reply is of another kind")
-    return reply
+        leader, reply = await self.router.call_leader(asked.group, Request(backup=asked), deadline)
+        return leader, reply.backup
 
 
 async def for_groups[Answer](

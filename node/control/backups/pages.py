@@ -45,7 +45,7 @@ class BackupPageReader:
         self._readers = 0
 
     async def serve(self, sent: Request) -> Reply:
-        """Read a page for another node."""
+        """Read a page for a gateway."""
         try:
             request = ReadInstantRequest.FromString(sent.instant_page.request)
         except DecodeError as error:

@@ -2,6 +2,8 @@
 
 from contextlib import suppress
 
+from google.protobuf.message import DecodeError
+
 from ringhold.api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
@@ -16,7 +18,8 @@ from ...context import NodeContext
 from ...requests.gateway.submitter import Submitter
 from ...requests.router.failures import UNANSWERED
 from ...requests.router.peer_service import PeerHandler, in_task
-from ...requests.router.router import LeaderAttempt, Router
+from ...requests.router.records import unreadable
+from ...requests.router.router import Router
 from ...state.statemachine.backup_commands import (
     BRIEF_POSITION_BYTES_MAX,
     LEASE_MS_MAX,
@@ -31,7 +34,7 @@ from ...state.statemachine.backup_commands import (
     is_valid_slot,
 )
 from ...state.statemachine.levels import check_text_enabled
-from .calls import BackupPeers, decode_reply, for_groups, matching_reply, mode_in
+from .calls import BackupPeers, decode_reply, for_groups, mode_in
 from .coordinator import SnapshotCoordinator, WantedSnapshot, journal_lost, keeps_interval
 from .leader import BackupLeader
 from .pages import BackupPageReader
@@ -47,20 +50,21 @@ class BackupService:
     def __init__(self, *, context: NodeContext, replication: Replication, router: Router, submitter: Submitter) -> None:
         self._context = context
         self._router = router
-        leader = BackupLeader(context, replication)
-        pages = BackupPageReader(context=context, replica_set=replication.replica_set, pacer=replication.pacer)
-        self._pages = pages
-        self._peers = BackupPeers(
-            router,
-            {"hold": leader.hold, "release": leader.release, "backup": leader.answer, "instant_page": pages.serve},
-        )
+        self._leader = leader = BackupLeader(context, replication)
+        self._pages = BackupPageReader(context=context, replica_set=replication.replica_set, pacer=replication.pacer)
+        self._peers = BackupPeers(router)
         self._coordinator = SnapshotCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
         self.modes = ClusterModes(peers=self._peers, coordinator=self._coordinator)
         self._restoring = Restoring(submitter=submitter, limits=context.settings.limits, rng=context.rng)
 
     def peer_handlers(self) -> dict[str, PeerHandler]:
-        """The handlers for other nodes' requests, which `PeerService` adds to its table."""
-        return {kind: in_task(handler) for kind, handler in self._peers.handlers.items()}
+        """The handlers of this package, which the node adds to the table of its `PeerService`."""
+        return {
+            "hold": in_task(self._leader.hold),
+            "release": in_task(self._leader.release),
+            "backup": in_task(self._leader.answer),
+            "instant_page": in_task(self._pages.serve),
+        }
 
     async def begin(
         self,
@@ -106,22 +110,11 @@ class BackupService:
             raise invalid(f"the cluster has the partitions 0 to {partitions - 1}, not {request.partition}")
         router, group = self._router, group_of_partition(request.partition)
         page = InstantPageRequest(request=request.SerializeToString(), interval=interval)
-
-        async def read_from(node: str) -> pb2.ReadInstantResponse:
-            if node == router.node_id:
-                return await self._pages.read(request, interval)
-            timeout_s = router.retry_policy.timeout_s(deadline, unanswered=1)
-            reply = await self._peers.call(node, group, Request(instant_page=page), timeout_s)
-            return decode_reply(pb2.ReadInstantResponse, reply.instant_page.page)
-
-        async def read_from_leader(leader: LeaderAttempt) -> pb2.ReadInstantResponse:
-            sent = Request(instant_page=page)
-            reply = matching_reply(sent, await leader.send(sent))
-            return decode_reply(pb2.ReadInstantResponse, reply.instant_page.page)
-
         for node in self._replicas_to_read(group):
             with suppress(*UNANSWERED, Unavailable, Overloaded, DataLoss):
-                return await read_from(node)
+                timeout_s = router.retry_policy.timeout_s(deadline, unanswered=1)
+                reply = await self._peers.call(node, group, Request(instant_page=page), timeout_s)
+                return decode_reply(pb2.ReadInstantResponse, reply.instant_page.page)
         _, kept = await self._peers.ask_leader(group, request.instant, deadline)
         if interval is None and not kept.is_kept:
             raise snapshot_lost(group)
@@ -129,7 +122,11 @@ class BackupService:
             raise journal_lost(group)
         if interval == kept.current_interval:
             raise invalid(f"interval {interval} has not ended: take a restore point first")
-        return await router.call_leader(group, deadline, lambda _: read_from(router.node_id), read_from_leader)
+        _, reply = await router.call_leader(group, Request(instant_page=page), deadline)
+        try:
+            return pb2.ReadInstantResponse.FromString(reply.instant_page.page)
+        except DecodeError as error:
+            raise unreadable("the page", ValueError(str(error))) from error
 
     def _replicas_to_read(self, group: int) -> list[str]:
         """The reachable replicas: this node's, the followers in an order that spreads the load, and the leader."""

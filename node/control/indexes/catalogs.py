@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from functools import partial
 
 from ringhold.api.errors import DataLoss, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
@@ -18,7 +17,7 @@ from ...cluster.replication.pending import LeadershipLost, only_copy_damaged
 from ...cluster.replication.replicas import ReplicaSet
 from ...context import NodeContext
 from ...requests.router.records import unreadable
-from ...requests.router.router import LeaderAttempt, Router
+from ...requests.router.router import Router
 from ...state.statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog
 from ...state.statemachine.cost import SLICE_WORK_MAX
 from ...state.statemachine.declared_indexes import key_of_entry
@@ -107,27 +106,19 @@ class Catalogs:
         return replies
 
     async def _ask(self, group: int, template: CatalogRequest, deadline: float) -> CatalogReply:
-        router, request = self._router, CatalogRequest(group=group)
-        request.MergeFrom(template)
+        request = Request(catalog=template)
+        request.catalog.group = group
+        _, reply = await self._router.call_leader(group, request, deadline)
+        return reply.catalog
 
-        async def remote(leader: LeaderAttempt) -> CatalogReply:
-            reply = await leader.send(Request(catalog=request))
-            if not reply.HasField("catalog"):
-                raise RequestLost("the reply has no catalog")
-            return reply.catalog
-
-        return await router.call_leader(group, deadline, partial(self._answer, request), remote)
-
-    async def serve(self, request: Request) -> Reply:
-        """Answer another node."""
-        return Reply(catalog=await self._answer(request.catalog, request.timeout_ms / 1000))
-
-    async def _answer(self, request: CatalogRequest, timeout_s: float) -> CatalogReply:
+    async def serve(self, sent: Request) -> Reply:
+        """Answer as the leader of the group."""
+        request = sent.catalog
         groups, group, engine = self._router.groups, request.group, self._context.engine
         if not groups.is_leader(group):
             raise self._replica_set.not_leader(group)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(sent.timeout_ms / 1000):
                 await self._wait_for_turn(group)
                 if request.HasField("catalog"):
                     await self._router.proposals.propose(group, self._command(request), groups.log_time_ms(group))
@@ -146,7 +137,7 @@ class Catalogs:
                 raise self._replica_set.not_leader(group) from error
             raise only_copy_damaged(group, error) from error
         self._builder.wake(group)
-        return CatalogReply(catalog=stored, has_entries=key is not None, key_with_entry=key)
+        return Reply(catalog=CatalogReply(catalog=stored, has_entries=key is not None, key_with_entry=key))
 
     async def _wait_for_turn(self, group: int) -> None:
         """Let large catalogs take turns, because all partitions are asked at once. Raises NotLeader and Damaged."""

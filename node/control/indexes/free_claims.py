@@ -5,7 +5,6 @@ That takes one command and no lock. It may be repeated, or apply late: a claim m
 
 import asyncio
 from collections.abc import Sequence
-from functools import partial
 from itertools import count
 
 from ringhold.api.errors import Overloaded, Reason, RingholdError, error_for
@@ -17,7 +16,7 @@ from ...cluster.peers.exchange import RequestLost
 from ...cluster.replication.pending import LeadershipLost
 from ...cluster.replication.replicas import ReplicaSet
 from ...requests.router.outcomes import applied_outcome
-from ...requests.router.router import LeaderAttempt, Router
+from ...requests.router.router import Router
 from ...state.statemachine.catalog import are_valid_free_claims, encode_index_command
 from .claim_audit import HeldEntry
 
@@ -32,26 +31,21 @@ class FreeClaimRequests:
     async def take(self, group: int, held: Sequence[HeldEntry], deadline: float) -> list[HeldEntry]:
         """Claim entries whose claims belong to this group. Returns the doubtful ones. Raises RingholdError."""
         request = FreeClaimsRequest(group=group, entries=[entry for entry, _ in held], keys=[key for _, key in held])
-
-        async def remote(leader: LeaderAttempt) -> FreeClaimsReply:
-            return (await leader.send(Request(free_claims=request))).free_claims
-
         for failures in count():
             try:
-                reply = await self._router.call_leader(group, deadline, partial(self._answer, request), remote)
+                _, reply = await self._router.call_leader(group, Request(free_claims=request), deadline)
                 break
             except Overloaded as error:  # a round has many commands, and would rarely get through without a retry
                 if error.reason == Reason.DISK_FULL or not await self._router.retry_policy.pause(failures, deadline):
                     raise
-        if len(reply.is_doubtful) != len(held):  # silence must not settle an entry
+        verdicts = reply.free_claims.is_doubtful
+        if len(verdicts) != len(held):  # silence must not settle an entry
             raise error_for(Reason.UNKNOWN, "the reply does not mention every claim")
-        return [each for each, is_doubtful in zip(held, reply.is_doubtful, strict=True) if is_doubtful]
+        return [each for each, is_doubtful in zip(held, verdicts, strict=True) if is_doubtful]
 
-    async def serve(self, request: Request) -> Reply:
-        """Answer another node."""
-        return Reply(free_claims=await self._answer(request.free_claims, request.timeout_ms / 1000))
-
-    async def _answer(self, request: FreeClaimsRequest, timeout_s: float) -> FreeClaimsReply:
+    async def serve(self, sent: Request) -> Reply:
+        """Take the claims as the leader of their group."""
+        request = sent.free_claims
         groups, group = self._router.groups, request.group
         claims = FreeClaims(entries=request.entries, keys=request.keys)
         if group == SYSTEM_GROUP or not are_valid_free_claims(claims):  # replicas would stop at such a command (P11)
@@ -60,10 +54,10 @@ class FreeClaimRequests:
             raise self._replica_set.not_leader(group)
         command, now_ms = encode_index_command(IndexCommand(free_claims=claims)), groups.log_time_ms(group)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(sent.timeout_ms / 1000):
                 applied = await self._router.proposals.propose(
                     group, command, now_ms, len(claims.entries), stored_bytes=3 * len(command)
                 )
         except (TimeoutError, LeadershipLost) as error:
             raise RequestLost("no majority has answered in time") from error
-        return FreeClaimsReply(is_doubtful=applied_outcome(applied, None).details)
+        return Reply(free_claims=FreeClaimsReply(is_doubtful=applied_outcome(applied, None).details))

@@ -20,7 +20,7 @@ from ...context import NodeContext
 from ...requests.router.failures import PEER_ERRORS
 from ...requests.router.router import Router
 from .position import ID_BYTES, LEADER_TASKS, STAGES, Position, foreign_token
-from .worker import ANSWER_WAIT_S, PurgeWorker
+from .worker import ANSWER_WAIT_S
 
 REQUEST_S_MAX = 2.0
 
@@ -41,11 +41,10 @@ ACTIVITIES = {
 class PurgeCoordinator:
     """Serves `Cluster.BeginPurge` and `Cluster.ContinuePurge`."""
 
-    def __init__(self, *, context: NodeContext, router: Router, worker: PurgeWorker) -> None:
+    def __init__(self, *, context: NodeContext, router: Router) -> None:
         self._context = context
         self._clock = context.clock
         self._router = router
-        self._worker = worker
 
     async def begin(self, request: BeginPurgeRequest, deadline: float, _author: object = None) -> PurgePlan:
         """Check that nothing prevents a purge, and say what it costs. Raises Conflict."""
@@ -114,8 +113,6 @@ class PurgeCoordinator:
         async def ask(node: NodeRecord) -> PurgeReply | None:
             sent = Request(purge=request)
             try:
-                if node.id == self._router.node_id:
-                    return (await self._worker.serve(sent)).purge
                 return (await self._router.request(node.id, SYSTEM_GROUP, sent, timeout_s)).purge
             except PEER_ERRORS:
                 return None

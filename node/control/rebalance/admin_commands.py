@@ -26,7 +26,7 @@ from ringhold.ring.access import Right
 from ringhold.ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 
-from ...requests.router.router import LeaderAttempt, Router
+from ...requests.router.router import Router
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities
@@ -72,20 +72,12 @@ class AdminCommands:
         Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
         """
         check_change(request)
+        change = ChangeTopologyRequest(change=request.SerializeToString(), author=author)
+        _, reply = await self._router.call_leader(SYSTEM_GROUP, Request(change_topology=change), deadline)
+        return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)
 
-        async def forward(leader: LeaderAttempt) -> cluster_pb2.ChangeResponse:
-            forwarded = Request(
-                change_topology=ChangeTopologyRequest(change=request.SerializeToString(), author=author)
-            )
-            reply = await leader.send(forwarded)
-            return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)
-
-        return await self._router.call_leader(
-            SYSTEM_GROUP, deadline, lambda _: self._execute_at_leader(request, author), forward
-        )
-
-    async def serve_forwarded(self, sent: Request) -> Reply:
-        """Execute a request that another node forwarded to the leader. Raises NotLeader, and what `execute` raises."""
+    async def serve(self, sent: Request) -> Reply:
+        """Execute a request as the leader. Raises NotLeader, and what `execute` raises."""
         forwarded = sent.change_topology
         try:
             request = cluster_pb2.ChangeRequest.FromString(forwarded.change)

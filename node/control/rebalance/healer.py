@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, WitnessRequest
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request, WitnessRequest
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.alignment import aligned_pause_s
 from ringhold.ring.changes import TopologyChangeRefused
@@ -101,10 +101,9 @@ class Healer:
 
     async def _collect(self, topology: Topology) -> Evidence:
         nodes = [node.id for node in topology.nodes if node.state is not NodeState.REMOVED]
-        request, testify = Request(witness=WitnessRequest()), self._witness.testify
         placements, replies = await asyncio.gather(
             self._placement_collector.collect_with_sizes(topology),
-            ask_nodes(self._router, nodes, request, lambda: Reply(witness=testify()), REQUEST_S_MAX),
+            ask_nodes(self._router, nodes, Request(witness=WitnessRequest()), REQUEST_S_MAX),
         )
         return without_stalled(Evidence(placements, {node_id: reply.witness for node_id, reply in replies.items()}))
 

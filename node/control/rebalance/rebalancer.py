@@ -18,7 +18,6 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     ChangeReplicasRequest,
     PlacementReply,
     PlacementRequest,
-    Reply,
     Request,
 )
 from ringhold.ring.changes import complete_moves
@@ -31,7 +30,7 @@ from ...requests.router.failures import PEER_ERRORS
 from ...requests.router.router import Router
 from ...requests.router.scatter import ask_nodes
 from ...state.statemachine.cost import DISK_FACTOR
-from .placements import PlacementService, decode_placements
+from .placements import decode_placements
 from .room import ReportedSpace, TransferRoom
 from .steps import AddLearner, MembershipStep, Placement, next_steps, settled_members
 from .topology_changes import TopologyChanges
@@ -105,10 +104,8 @@ class CollectedPlacements:
 class PlacementCollector:
     """Collects the placements of all groups, and sends membership changes to their leaders."""
 
-    def __init__(self, *, node_id: str, router: Router, placement_service: PlacementService) -> None:
-        self._node_id = node_id
+    def __init__(self, router: Router) -> None:
         self._router = router
-        self._placement_service = placement_service
 
     async def collect(self, topology: Topology) -> CollectedPlacements:
         """The replies of the nodes that are reachable and answer within `REQUEST_S_MAX`."""
@@ -121,16 +118,13 @@ class PlacementCollector:
     async def _collect(self, topology: Topology, asked: PlacementRequest) -> CollectedPlacements:
         collected = CollectedPlacements(topology)
         nodes = [node.id for node in topology.nodes if node.state is not NodeState.REMOVED]
-        request, report = Request(placement=asked), self._placement_service.report
-        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(placement=report(asked)), REQUEST_S_MAX)
+        replies = await ask_nodes(self._router, nodes, Request(placement=asked), REQUEST_S_MAX)
         for node_id, reply in replies.items():
             collected.add_reply(node_id, reply.placement)
         return collected
 
     async def change_replicas(self, leader: str, request: ChangeReplicasRequest) -> ChangeReplicasReply:
         """Send a membership change to the leader of the group. If the reply is lost, the next round shows it."""
-        if leader == self._node_id:
-            return self._placement_service.change_replicas(request)
         try:
             reply = await self._router.request(leader, request.group, Request(change_replicas=request), REQUEST_S_MAX)
         except PEER_ERRORS as error:

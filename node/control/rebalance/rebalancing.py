@@ -44,9 +44,7 @@ class Rebalancing:
             installs=installs,
             reserve=replication.admission.reserve,
         )
-        self.placement_collector = collector = PlacementCollector(
-            node_id=node_id, router=router, placement_service=self.placements
-        )
+        self.placement_collector = collector = PlacementCollector(router)
         self.cluster_upgrade = ClusterUpgrade(
             topology_store=store,
             topology_changes=changes,

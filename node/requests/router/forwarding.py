@@ -9,9 +9,9 @@ An attempt waits for `timeout_s`, and then for up to `overtime_s` more while the
 
 import asyncio
 import random
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
 
@@ -27,6 +27,9 @@ from .retries import RetryPolicy
 
 PACKED_COMMAND_BYTES_MAX = 4 * 1024
 """A larger command gains nothing by being packed with others."""
+
+AnswerHere: TypeAlias = Callable[[Request], Awaitable[Reply]]
+"""Serves a request that this node sends to itself: `PeerService.answer`."""
 
 
 class RoutedCommand(Protocol):
@@ -45,6 +48,7 @@ class Forwarder:
         *,
         node_id: str,
         exchange: Exchange,
+        answer_here: AnswerHere,
         liveness: Liveness,
         leader_cache: LeaderCache,
         timings: RequestTimings,
@@ -53,6 +57,7 @@ class Forwarder:
     ) -> None:
         self._node_id = node_id
         self._exchange = exchange
+        self._answer_here = answer_here
         self._liveness = liveness
         self._leader_cache = leader_cache
         self._timings = timings
@@ -100,13 +105,17 @@ class Forwarder:
         *,
         led: Sequence[int] | None = None,
     ) -> Reply:
-        """Send a request to another node and return its reply. Raises the error that the reply stands for.
+        """Send a request to this node or another, and return its reply. Raises the error that the reply stands for.
 
         With a `deadline`, a reply that is already arriving may take until then. If `led` is given, so may a node that
-        is working and leads those groups.
+        is working and leads those groups. No reply of this node can get lost, so only its handler limits that wait.
         """
         overtime_s = self._retry_policy.overtime_s(timeout_s, deadline) if deadline else 0.0
-        reply = await self._send(node_id, request, timeout_s, overtime_s, led)
+        if node_id == self._node_id:
+            request.timeout_ms = max(1, int((timeout_s + overtime_s) * 1000))
+            reply = await self._answer_here(request)
+        else:
+            reply = await self._send(node_id, request, timeout_s, overtime_s, led)
         if reply.WhichOneof("body") == "failure":
             raise from_failure(reply.failure, group)
         return reply
@@ -175,6 +184,20 @@ class Forwarder:
         if any(node != self._node_id and self.is_connected(node) for node in self._leader_cache.replicas(group)):
             return []
         return list(filter(self._exchange.is_connected, self._liveness.live_peers()))
+
+
+def matching_reply(request: Request, reply: Reply) -> Reply:
+    """Returns the reply. Raises RequestLost if it answers another kind of request."""
+    if reply.WhichOneof("body") != request.WhichOneof("body"):
+        raise RequestLost("the reply is of another kind")
+    return reply
+
+
+def copy_of(request: Request) -> Request:
+    """A request can be sent only once: the exchange writes an id into it, and keeps it until its frame leaves."""
+    copy = Request()
+    copy.CopyFrom(request)
+    return copy
 
 
 def answer_in(reply: Reply | PackedRow, group: int, keys: Sequence[bytes], bytes_max: int) -> ReadAnswer:

@@ -5,7 +5,8 @@ If it found no leader, the next attempt goes to another replica. After an attemp
 outcome of a mutation is unknown until the log provides it. The router therefore retries the same command with the same
 request_id until it has an outcome (P3). Reads without a lease use ReadIndex, as in etcd.
 
-A write enters at `Router.propose`, and a read at `Router.read`. forwarding.py carries an attempt to another node.
+A write enters at `Router.propose`, and a read at `Router.read`, and any other request at `Router.call_leader`.
+forwarding.py carries an attempt to another node.
 """
 
 import asyncio
@@ -46,7 +47,7 @@ from ...state.statemachine.encoding import Verdict
 from ...state.statemachine.operations import Command
 from .commit_timer import CommitTimer
 from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED
-from .forwarding import Forwarder, answer_in, applied_in, rows_in
+from .forwarding import AnswerHere, Forwarder, answer_in, applied_in, copy_of, matching_reply, rows_in
 from .leader_cache import IsReachable, LeaderCache
 from .outcomes import check_room
 from .request_timing import RequestTiming, RequestTimings, has_result, slowest_stages, stages_in
@@ -98,21 +99,6 @@ class FailedAttempt(msgspec.Struct, frozen=True):
     began_at: float
 
 
-class LeaderAttempt(msgspec.Struct, frozen=True):
-    """An attempt of `Router.call_leader` on another node."""
-
-    router: "Router"
-    node_id: str
-    group: int
-    timeout_s: float
-    deadline: float
-
-    async def send(self, request: Request) -> Reply:
-        """Send a request to the leader. Raises as `Forwarder.request`."""
-        group = self.group
-        return await self.router.request(self.node_id, group, request, self.timeout_s, self.deadline, led=(group,))
-
-
 class ClaimsNeeded(RingholdError):
     """A command would give a record a new entry in a unique index, so it must go on with a coordinator.
 
@@ -137,6 +123,7 @@ class Router:
         liveness: Liveness,
         proximity: Proximity,
         exchange: Exchange,
+        answer_here: AnswerHere,
         retry_policy: RetryPolicy,
         rng: random.Random,
     ) -> None:
@@ -155,6 +142,7 @@ class Router:
         self._forwarder = Forwarder(
             node_id=self.node_id,
             exchange=exchange,
+            answer_here=answer_here,
             liveness=liveness,
             leader_cache=self.leader_cache,
             timings=self.timings,
@@ -207,27 +195,25 @@ class Router:
                 if (took_s := self.clock.now() - began_at) >= self.timings.noted_from_s:
                     self.timings.note(deadline, RequestTiming(leader, took_s, CommitStages()))
 
-    async def call_leader(
-        self,
-        group: int,
-        deadline: float,
-        local: Callable[[float], Awaitable[Answer]],
-        remote: Callable[[LeaderAttempt], Awaitable[Answer]],
-    ) -> Answer:
-        """Call the leader of a group, and wait while it works. The call may be retried.
+    async def call_leader(self, group: int, request: Request, deadline: float) -> tuple[str, Reply]:
+        """Send a request to the leader of a group, and wait while it works. It may be served more than once.
 
-        If this node leads, `local` gets the time that it may take. Otherwise `remote` sends the request.
-        Raises Unavailable if no leader answers in time, and the errors of the call itself.
+        Returns the leader, which may be this node, and its reply, whose body has the same name as the request's.
+        Raises Unavailable if no leader answers in time, and the errors of the request's handler.
         """
         attempts = self._attempts(group, deadline)
         while True:
             leader = attempts.target = self.pick_target(group)
             try:
                 if leader == self.node_id:
-                    return await self.attempt_here(group, local, attempts.timeout_s(), deadline)
-                return await remote(LeaderAttempt(self, leader, group, attempts.timeout_s(), deadline))
+                    send = partial(self.request, leader, group, request)
+                    reply = await self.attempt_here(group, send, attempts.timeout_s(), deadline)
+                else:
+                    reply = await self.request(leader, group, request, attempts.timeout_s(), deadline, led=(group,))
+                return leader, matching_reply(request, reply)
             except (*UNANSWERED, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
+                request = copy_of(request)
 
     async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
         """Read rows from the replica on this node, or from the nearest other replica that answers.

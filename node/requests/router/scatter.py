@@ -2,13 +2,14 @@
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from .failures import PEER_ERRORS
+from .forwarding import copy_of
 from .retries import CUT_OFF_ATTEMPTS
 from .router import Router
 
@@ -152,21 +153,17 @@ def by_leader(router: Router, groups: Sequence[int]) -> Mapping[str, Sequence[in
     return assigned
 
 
-async def ask_nodes(
-    router: Router, nodes: Sequence[str], request: Request, local: Callable[[], Reply], timeout_s: float
-) -> dict[str, Reply]:
+async def ask_nodes(router: Router, nodes: Sequence[str], request: Request, timeout_s: float) -> dict[str, Reply]:
     """Ask nodes about themselves. Returns the replies of those that are reachable and answer in time.
 
     Unlike `ask_leaders`, this asks once: no other node can answer for a silent one, and its silence is a result.
     """
 
     async def ask(node: str) -> Reply | None:
-        if node == router.node_id:
-            return local()
-        own = Request()  # the exchange writes an id into it
-        own.CopyFrom(request)
+        if not router.is_reachable(node):
+            return None
         try:
-            return await router.request(node, SYSTEM_GROUP, own, timeout_s) if router.is_reachable(node) else None
+            return await router.request(node, SYSTEM_GROUP, copy_of(request), timeout_s)
         except PEER_ERRORS:
             return None
 

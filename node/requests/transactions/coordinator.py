@@ -419,7 +419,7 @@ class Coordinator:
         return [each for each in attempts if each in self._running and not self._running[each].is_stuck(step_s_max)]
 
     def serve_attempts(self, request: Request) -> Reply:
-        """Tell the resolver of another node which attempts are `in_progress`."""
+        """Tell the resolver of any node which attempts are `in_progress`."""
         return Reply(attempts=Attempts(ids=self.in_progress(request.attempts.ids)))
 
 

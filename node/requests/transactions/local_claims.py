@@ -92,7 +92,7 @@ class LocalClaims:
         self._topology = topology
 
     async def serve(self, request: Request) -> Reply:
-        """Answer another node. Raises as `find`."""
+        """Answer a gateway. Raises as `find`."""
         sent = request.lookup
         if not 0 < len(sent.index_ids) <= 1 + FILTERS_MAX:
             raise RingholdError("UNKNOWN_REQUEST", "the lookup has no index, or too many")

@@ -20,7 +20,7 @@ from ...state.statemachine.records import RecordStateMachine
 from ...state.statemachine.steps import FORGOTTEN_MAX
 from ..router.failures import PEER_ERRORS
 from ..router.router import Router
-from .coordinator import Coordinator, is_partition
+from .coordinator import is_partition
 from .parts import finish_commands, inquire, run_all
 
 PART_OVERDUE_MS = 1_000
@@ -43,14 +43,12 @@ class Resolver:
         self,
         *,
         router: Router,
-        coordinator: Coordinator,
         topology: Callable[[], Topology],
         supervisor: Supervisor,
         timeout_factor: float,
     ) -> None:
         self.committed = self.aborted = 0
         self._router = router
-        self._coordinator = coordinator
         self._topology = topology
         self._supervisor = supervisor
         self._timeout_factor = timeout_factor
@@ -109,8 +107,6 @@ class Resolver:
 
     async def _attempts_in_progress(self, group: int, parts: Sequence[Part]) -> set[bytes]:
         attempts, gateway = sorted({part.attempt for part in parts}), parts[0].gateway
-        if gateway == self._router.node_id:
-            return set(self._coordinator.in_progress(attempts))
         with suppress(*PEER_ERRORS):
             request, timeout_s = Request(attempts=Attempts(ids=attempts)), ASK_S_MAX * self._timeout_factor
             deadline = self._router.clock.now() + ROUND_S_MAX * self._timeout_factor

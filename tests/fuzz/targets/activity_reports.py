@@ -9,6 +9,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse
 from ringhold.node.control.admin.activity import LIMIT_MAX, ActivityCollector, ActivityLog
+from ringhold.node.requests.router.peer_service import at_once
 from ringhold.ring.access import Permissions, Right
 
 READER = Permissions("u", {Right.READ: (b"a",)})
@@ -30,8 +31,9 @@ async def check(data: bytes) -> None:
 
         cluster.nodes["b"].service = SimpleNamespace(serve=serve)
         own = ActivityLog(node_name=names[0], clock=cluster.clock, log=lambda _event, /, **_figures: None)
+        cluster.nodes["a"].service.handlers["activity_limit"] = at_once(own.serve)
         router = cluster.nodes["a"].router
-        collector = ActivityCollector(own=own, router=router, topology=lambda: cluster.topology, wait_s=1.0)
+        collector = ActivityCollector(router=router, topology=lambda: cluster.topology, wait_s=1.0)
         while choices.has_more:
             own.serve(Request(activity_limit=choices.number(32)))
             found = await collector.collect(choices.message(ActivityRequest), cluster.clock.now() + 1, READER)

@@ -31,7 +31,7 @@ async def check(data: bytes) -> None:
     async with cluster(1) as made:
         node = made.node(0)
         begun = await node.backups.begin(pb2.BeginInstantRequest(request_id=bytes(16)), node._clock.now() + 1)
-        handlers, number = node.backups._peers.handlers, 0
+        handlers, number = node.backups.peer_handlers(), 0
         for _ in range(CALLS_MAX):
             if not choices.has_more:
                 break
@@ -49,7 +49,7 @@ async def check(data: bytes) -> None:
                     await getattr(node.backups, name)(request, node._clock.now() + 1)
                 else:
                     getattr(sent, name).CopyFrom(request)
-                    number = (await handlers[name](sent)).hold.number
+                    number = (await node.peer_service.answer(sent)).hold.number
         with suppress(ReadOnly):  # a command may have changed the mode
             await put(node, b"k")
         assert not made.failures

@@ -13,8 +13,10 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import ReadOnly, RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply, Request
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
+from ringhold.node.cluster.peers.exchange import Respond
 from ringhold.node.control.backups.last_backup import reported_restore_points
 from ringhold.node.requests.router.failures import PEER_ERRORS
+from ringhold.node.requests.router.peer_service import PeerHandler
 from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
 
 CALLS_MAX = 6
@@ -50,10 +52,13 @@ def alter(message: Any, choices: Choices) -> None:
     message.MergeFrom(choices.message(type(message)))
 
 
-async def altered_reply(handler: Any, choices: Choices, sent: Request) -> Reply:
-    reply: Reply = await handler(sent)
-    alter(getattr(reply, reply.WhichOneof("body")), choices)
-    return reply
+def with_altered_reply(handler: PeerHandler, choices: Choices, sent: Request, respond: Respond) -> Any:
+    def alter_and_respond(reply: Reply) -> None:
+        if not reply.HasField("failure"):
+            alter(getattr(reply, reply.WhichOneof("body")), choices)
+        respond(reply)
+
+    return handler(sent, alter_and_respond)
 
 
 @virtual_time
@@ -66,9 +71,9 @@ async def check(data: bytes) -> None:
         beginning = pb2.BeginInstantRequest(request_id=bytes(16), begins_journal=True)
         journal = (await node.backups.begin(beginning, node._clock.now() + 1)).instant
         await put(node, KEY)
-        handlers, hold = node.backups._peers.handlers, 0
+        handlers, hold = node.backups.peer_handlers(), 0
         if faulty := choices.pick((None, None, *handlers)):
-            handlers[faulty] = partial(altered_reply, handlers[faulty], choices)
+            node.peer_service.handlers[faulty] = partial(with_altered_reply, handlers[faulty], choices)
         for _ in range(CALLS_MAX):
             if not choices.has_more:
                 break
@@ -77,7 +82,7 @@ async def check(data: bytes) -> None:
                 request.timeout_ms = 100
                 alter(getattr(request, name), choices)
                 with suppress(*PEER_ERRORS):
-                    hold = (await handlers[name](request)).hold.number
+                    hold = (await node.peer_service.answer(request)).hold.number
             else:
                 alter(request, choices)
                 with suppress(RingholdError):

@@ -40,7 +40,7 @@ async def check(data: bytes) -> None:
                         await node.leader_side.usage_pages.read(request)
                     case 3:
                         change = choices.message(peer_pb2.ChangeQuotaRequest)
-                        await node.quotas.serve_forwarded(peer_pb2.Request(change_quota=change))
+                        await node.quotas.serve(peer_pb2.Request(change_quota=change))
                     case 4:
                         node.quota_sums._take(choices.message(peer_pb2.UsageCountersReply), deadline - 1)
                     case 5:

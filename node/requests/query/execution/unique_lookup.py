@@ -10,7 +10,6 @@ later lookups straight to its leader.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
-from functools import partial
 from typing import TypeAlias
 
 from ringhold.api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
@@ -19,7 +18,6 @@ from ringhold.core.language.documents.json_texts import has_many_values
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX
 from ringhold.core.wire.merge import NodeMatches, Page
 from ringhold.node.base.runtime.slices import with_pauses
-from ringhold.node.cluster.peers.exchange import RequestLost
 from ringhold.node.cluster.replication.pending import NotLeader, keys_locked
 from ringhold.node.state.reading.queries import RowsDamaged, meets, projected
 from ringhold.node.state.statemachine.encoding import value_in_row
@@ -28,7 +26,6 @@ from ringhold.node.state.storage.keyspace import END, Bounds, escape, leading_fi
 from ringhold.ring.access import Right
 
 from ...router.records import unreadable
-from ...router.router import LeaderAttempt
 from ...transactions.claims import group_of_claim
 from ...transactions.local_claims import NOT_DECLARED, LocalClaims, UniqueLookup, ValueHolder
 from ..planning.plans import Plan, Reading, probe_of
@@ -184,21 +181,19 @@ class UniqueLookups:
         try:
             if router.groups.has_read_lease(group):
                 return await self._local_claims.find(group, lookup, until)
-            local = partial(self._local_claims.find, group, lookup, until)
-            return await router.call_leader(group, until, lambda _: local(), partial(self._find_at, lookup))
+            request = Request(
+                lookup=LookupRequest(entry=lookup.entry, index_ids=lookup.index_ids, key_prefixes=lookup.key_prefixes)
+            )
+            _, reply = await router.call_leader(group, request, until)
         except NotLeader:
             return error_for(Reason.NO_QUORUM, "the partition that knows who has the value has lost its leader")
         except (Unavailable, Overloaded) as error:
             return error
         except RingholdError:  # damage, which the partitions report if it concerns the answer
             return None
-
-    async def _find_at(self, lookup: UniqueLookup, leader: LeaderAttempt) -> ValueHolder | None:
-        sent = LookupRequest(entry=lookup.entry, index_ids=lookup.index_ids, key_prefixes=lookup.key_prefixes)
-        reply = await leader.send(Request(lookup=sent))
-        if not reply.HasField("lookup") or bool(reply.lookup.key) != bool(reply.lookup.row):
-            raise RequestLost("the reply has no valid result of a lookup")
         found = reply.lookup
+        if bool(found.key) != bool(found.row):
+            return error_for(Reason.NO_QUORUM, "the partition that knows who has the value has sent an invalid reply")
         return ValueHolder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
 
 

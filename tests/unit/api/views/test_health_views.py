@@ -11,7 +11,7 @@ from support.virtual_time import eventually, virtual_time
 
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterStatus, UnhealthyReplica, UnreachableNode
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, ScrubState
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply, ScrubState
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.views.cluster import health_lines, unreachable_lines
@@ -19,6 +19,7 @@ from ringhold.node.cluster.snapshots.installation import InstallCounts
 from ringhold.node.control.admin.status import ClusterStatusCollector, DescriptionCollector, find_unhealthy_replicas
 from ringhold.node.control.rebalance.placements import PlacementService
 from ringhold.node.control.rebalance.rebalancer import PlacementCollector
+from ringhold.node.requests.router.peer_service import at_once
 from ringhold.node.state.own_records.topology_store import TopologyStore
 from ringhold.node.state.storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from ringhold.ring.hashing import partition_of
@@ -49,24 +50,22 @@ async def status(cluster: SmallCluster) -> ClusterStatus:
     """The status that node a returns."""
     node, store = cluster.nodes["a"], TopologyStore(node_id="a", engine=MemoryEngine(), publish=ignore)
     await store.adopt(cluster.topology)
+    placements = PlacementService(
+        replica_set=node.replication.replica_set,
+        changes=node.replication.membership_changes,
+        topology_store=store,
+        installs=InstallCounts(),
+        reserve=node.replication.admission.reserve,
+    )
+    node.service.handlers["placement"] = at_once(lambda sent: Reply(placement=placements.report(sent.placement)))
     collector = ClusterStatusCollector(
         node_id="a",
         topology_store=store,
         leader_cache=node.leader_cache,
         is_reachable=lambda _: True,
         members=tuple,
-        description_collector=DescriptionCollector(describe=node.describe, router=node.router),
-        placement_collector=PlacementCollector(
-            node_id="a",
-            router=node.router,
-            placement_service=PlacementService(
-                replica_set=node.replication.replica_set,
-                changes=node.replication.membership_changes,
-                topology_store=store,
-                installs=InstallCounts(),
-                reserve=node.replication.admission.reserve,
-            ),
-        ),
+        description_collector=DescriptionCollector(router=node.router),
+        placement_collector=PlacementCollector(node.router),
         clock=cluster.clock,
     )
     return result_of(ClusterStatus, await collector.status(cluster.deadline))

@@ -11,7 +11,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import InvalidRequest, Unavailable
 from ringhold.api.limits import Limits
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.node.cluster.snapshots.installation import InstallCounts
@@ -19,6 +19,7 @@ from ringhold.node.control.admin.explanation import KeyExplainer
 from ringhold.node.control.admin.status import ClusterStatusCollector, DescriptionCollector
 from ringhold.node.control.rebalance.placements import PlacementService
 from ringhold.node.control.rebalance.rebalancer import PlacementCollector
+from ringhold.node.requests.router.peer_service import at_once
 from ringhold.node.state.own_records.topology_store import TopologyStore
 from ringhold.ring.changes import decommission
 from ringhold.ring.hashing import key_hash, partition_of
@@ -32,24 +33,22 @@ async def status_collector(
     node = cluster.nodes["a"]
     store = TopologyStore(node_id="a", engine=MemoryEngine(), publish=ignore)
     await store.join(cluster.topology, topology or cluster.topology)
+    placements = PlacementService(
+        replica_set=node.replication.replica_set,
+        changes=node.replication.membership_changes,
+        topology_store=store,
+        installs=InstallCounts(),
+        reserve=node.replication.admission.reserve,
+    )
+    node.service.handlers["placement"] = at_once(lambda sent: Reply(placement=placements.report(sent.placement)))
     return ClusterStatusCollector(
         node_id="a",
         topology_store=store,
         leader_cache=node.leader_cache,
         is_reachable=lambda _: True,
         members=lambda: members,
-        description_collector=DescriptionCollector(describe=node.describe, router=node.router),
-        placement_collector=PlacementCollector(
-            node_id="a",
-            router=node.router,
-            placement_service=PlacementService(
-                replica_set=node.replication.replica_set,
-                changes=node.replication.membership_changes,
-                topology_store=store,
-                installs=InstallCounts(),
-                reserve=node.replication.admission.reserve,
-            ),
-        ),
+        description_collector=DescriptionCollector(router=node.router),
+        placement_collector=PlacementCollector(node.router),
         clock=cluster.clock,
     )
 
