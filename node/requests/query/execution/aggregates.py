@@ -4,8 +4,6 @@ Carrying the groups in the token would spare clients the merge, but admission wo
 other queries wait.
 """
 
-from functools import partial
-
 import msgspec
 
 from ringhold.api.errors import Reason
@@ -92,38 +90,30 @@ class Aggregates:
             progress = AggregateProgress.decode(request.page_token, checksum, limits)
         if not progress.seen.fits(aggregation):
             raise page_token.damaged_token()
-        aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
-        answer = partial(self._answer, request, aggregate, user, progress, checksum, Reading(weight=weight), deadline)
-        return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
+        asked = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
+        reading = Reading(weight=weight)
 
-    async def _answer(
-        self,
-        request: queries_pb2.AggregateRequest,
-        aggregate: AggregateSpec,
-        user: Permissions | None,
-        progress: AggregateProgress,
-        checksum: bytes,
-        reading: Reading,
-        deadline: float,
-        planned: QueryPlan,
-    ) -> queries_pb2.AggregateResponse:
-        aggregate = aggregate._replace(indexes=self._measuring_indexes(aggregate, user, planned))
-        found = await next_subtotals(self._scatter_gather, planned.plan, aggregate, progress, reading, deadline)
-        self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
-        reached = found.progress
-        if not request.merges_rivals and any(each.reads_times for each in aggregate.aggregation.measures):
-            reached = await with_pauses(_checked_as_text(request, aggregate.aggregation, progress.seen, found))
-        return queries_pb2.AggregateResponse(
-            parts=found.parts,
-            next_page_token=token_of(reached, checksum),
-            examined=0 if planned.hides_keys else found.gathered.examined,
-        )
+        async def answer(planned: QueryPlan) -> queries_pb2.AggregateResponse:
+            aggregate = asked._replace(indexes=self._measuring_indexes(asked, user, planned))
+            found = await next_subtotals(self._scatter_gather, planned.plan, aggregate, progress, reading, deadline)
+            self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
+            reached = found.progress
+            if not request.merges_rivals and any(each.reads_times for each in aggregation.measures):
+                reached = await with_pauses(_checked_as_text(request, aggregation, progress.seen, found))
+            return queries_pb2.AggregateResponse(
+                parts=found.parts,
+                next_page_token=token_of(reached, checksum),
+                examined=0 if planned.hides_keys else found.gathered.examined,
+            )
+
+        return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
 
     def _measuring_indexes(self, aggregate: AggregateSpec, user: Permissions | None, planned: QueryPlan) -> list[int]:
         """The ids of the indexes whose ends may give the aggregate. `examined` must not reveal hidden keys in them."""
         if (field := measured_field(aggregate.aggregation)) is None:
             return []
-        indexes = [each for each in self._planner.indexes_on(aggregate.prefix) if field in each.definition.fields]
+        covering = self._planner.catalog.by_prefix.on_key(aggregate.prefix)
+        indexes = [each for each in covering if field in each.definition.fields]
         indexes = [each for each in indexes if not hides_times(each.definition, planned.filter.root)]
         indexes.sort(key=lambda each: (-len(each.definition.prefix), len(each.definition.fields)))
         if user is not None:

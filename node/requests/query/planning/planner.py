@@ -19,7 +19,7 @@ from ringhold.ring.topology import Topology
 
 from .criteria_planning import NO_PREFERENCES, CriteriaPlanning, Preferences, QueryPlan
 from .named_index_planning import DeclarationPlanning, PagePlanning, SelectionPlanning
-from .plans import KnownCatalog, KnownIndex, Plan, Probe, Reading
+from .plans import KnownCatalog, Plan, Probe, Reading
 
 Answer = TypeVar("Answer")
 Planned_co = TypeVar("Planned_co", covariant=True)
@@ -109,10 +109,6 @@ class Planner:
     ) -> Awaitable[Answer]:
         """Plan and answer a query with criteria."""
         return self.for_criteria(criteria, topology, deadline, user, preferences).until_agreed(answer)
-
-    def indexes_on(self, prefix: bytes) -> Sequence[KnownIndex]:
-        """The indexes that have all keys with a prefix, in the newest catalog that this gateway has seen."""
-        return self.catalog.by_prefix.on_key(prefix)
 
     async def declaration(self, name: str, topology: Topology, deadline: float) -> tuple[int, IndexDefinition] | None:
         """The id and the definition of an index in all partitions; None if it is not declared."""
