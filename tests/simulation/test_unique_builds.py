@@ -224,7 +224,7 @@ def before_each_command(monkeypatch, action):
     async def take_later(self, group, held, deadline):
         groups.append(group)
         await action(len(groups))
-        return await take(self, group, held, self._context.clock.now() + build_pace.CLAIMING_S_MAX)
+        return await take(self, group, held, self._router.clock.now() + build_pace.CLAIMING_S_MAX)
 
     monkeypatch.setattr(free_claims.FreeClaimRequests, "take", take_later)
     return groups
