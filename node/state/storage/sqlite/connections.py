@@ -37,6 +37,9 @@ JOINED_LIMIT_MAX = 64
 """Short scans share a statement. That halves the time of a seek, but makes each key costlier."""
 WATCH_S = 0.5
 
+OWN_TRANSACTION = "WITH unused AS (SELECT 1) "
+"""Python begins no transaction for a statement with this prefix, so SQLite commits it or rolls it back by itself."""
+
 
 def _unchanged(value: bytes) -> bytes:
     return value
@@ -74,17 +77,17 @@ class SqliteWriter:
     def commit(self, statements: Iterable[Statement]) -> None:
         """Run statements in one transaction, which Python begins before the first INSERT, REPLACE or DELETE.
 
-        The thread runs every queued statement, even if an earlier one failed. A single statement is rolled back when it
-        fails, so that COMMIT can be queued directly behind it. With several statements COMMIT must wait for their
-        success, or it would commit a part of them.
+        Most batches have a single statement. Within a transaction, SQLite would copy each page before it changes it,
+        in order to undo the statement alone. The thread runs every queued statement, even if an earlier one failed, so
+        with several statements COMMIT must wait for their success, or it would commit a part of them.
         """
-        *first, last = statements
+        *first, (last_sql, last_values) = statements
+        if not first:
+            self.run(OWN_TRANSACTION + last_sql, last_values)
+            return
         for sql, values in first:
             self._thread.execute(sql, values)
-        if first:
-            self.run(*last)
-        else:
-            self._thread.execute(*last)
+        self.run(last_sql, last_values)
         self.run("COMMIT")
 
     def commit_no_op(self) -> None:

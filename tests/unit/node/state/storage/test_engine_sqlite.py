@@ -111,6 +111,16 @@ def test_failed_batch_is_rolled_back(engine: SqliteEngine, tmp_path: Path) -> No
     reader.close()
 
 
+def test_failed_lone_statement_is_rolled_back(engine: SqliteEngine, tmp_path: Path) -> None:
+    """A batch with a single statement has no BEGIN, and still stores none of its rows if a later one fails."""
+    engine.write(WriteBatch({b"k": b"before"}))
+    with closing(sqlite3.connect(tmp_path / "rows.sqlite")) as other:
+        other.execute("CREATE TRIGGER bad BEFORE INSERT ON rows WHEN new.value = x'' BEGIN SELECT json('{'); END")
+        with pytest.raises(EngineFailed, match="malformed JSON"):
+            engine.write(WriteBatch({b"k": b"after", b"z": b""}))
+        assert other.execute("SELECT key, value FROM rows").fetchall() == [(b"k", b"before")]
+
+
 def test_dead_writer_thread_is_detected(engine: SqliteEngine) -> None:
     """If sqlitedict's thread dies, the write fails instead of waiting forever."""
     engine._file._writer._thread.close(force=True)
