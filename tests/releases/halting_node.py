@@ -12,12 +12,21 @@ import runpy
 import sys
 from pathlib import Path
 
+import ringhold
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT
-from ringhold.node.indexes import builder
-from ringhold.node.replication.pending import keys_locked
-from ringhold.node.replication.proposals import Proposals
-from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.statemachine.operations import parse_command
+
+if (Path(ringhold.__file__).parent / "node" / "control").is_dir():  # from 0.12.0 on
+    from ringhold.node.cluster.replication.pending import keys_locked
+    from ringhold.node.cluster.replication.proposals import Proposals
+    from ringhold.node.control.indexes import build_pace
+    from ringhold.node.state.statemachine.catalog import INDEX_COMMAND, parse_index_command
+    from ringhold.node.state.statemachine.operations import parse_command
+else:
+    from ringhold.node.indexes import builder as build_pace
+    from ringhold.node.replication.pending import keys_locked
+    from ringhold.node.replication.proposals import Proposals
+    from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
+    from ringhold.node.statemachine.operations import parse_command
 
 FOLDER = Path(sys.argv[1])
 stepped = {}
@@ -55,6 +64,6 @@ def propose_or_halt(self, group, command, *arguments, **options):
 
 if __name__ == "__main__":
     Proposals.propose = propose_or_halt
-    builder.STEP_RECORDS_MAX = builder.SMALL_STEP_RECORDS_MAX = 4
+    build_pace.STEP_RECORDS_MAX = build_pace.SMALL_STEP_RECORDS_MAX = 4
     del sys.argv[:4]
     runpy.run_module("ringhold", run_name="__main__")

@@ -4,9 +4,18 @@ import tempfile
 from pathlib import Path
 
 from releases.stopped_clusters import FIXTURE_NAMES, HERE, pack
-from support.releases import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11
+from support.releases import (
+    RELEASE_0_5,
+    RELEASE_0_6,
+    RELEASE_0_7,
+    RELEASE_0_8,
+    RELEASE_0_9,
+    RELEASE_0_10,
+    RELEASE_0_11,
+    RELEASE_0_12,
+)
 
-RELEASES = (RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11)
+RELEASES = (RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11, RELEASE_0_12)
 """The releases that have local directories."""
 
 TTL_S = 50 * 365 * 24 * 3600

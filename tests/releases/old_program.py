@@ -86,6 +86,11 @@ def fill_declared_indexes(client, notes):
     return members
 
 
+def admin_of(client):
+    """The first releases have these methods on the client itself."""
+    return getattr(client, "admin", client)
+
+
 def write_all(client, operations):
     results = client.batch(operations)
     assert all(isinstance(result, int) for result in results), results
@@ -112,7 +117,7 @@ def wait_until(condition, what):
 
 def depose(client, followers):
     """Leave entries in the logs of node-1 that its `followers` never get."""
-    wait_until(lambda: any(client.explain(key).leader == "node-1" for key in CONTESTED), "node-1 leads")
+    wait_until(lambda: any(admin_of(client).explain(key).leader == "node-1" for key in CONTESTED), "node-1 leads")
     write_all(client, [Delete(f"absent/{number}") for number in range(24)])  # the client learns leaders and anchors
     for pid in followers:
         os.kill(pid, signal.SIGSTOP)
@@ -131,10 +136,10 @@ def depose(client, followers):
 def finish(client, notes, pids):
     """Acknowledged writes, and the end of all nodes before their followers have applied them."""
     if not IS_FORMAT_1:
-        root = client.create_user("root", roles=["admin"])
+        root = admin_of(client).create_user("root", roles=["admin"])
         client = Client(sys.argv[2].split(","), token=root)
-        client.change_access(ringhold.Role("shop", (ringhold.Grant(ringhold.Right.READ, b"user/"),)))
-        notes["tokens"] = {"root": root, "shop": client.create_user("shop", roles=["shop"])}
+        admin_of(client).change_access(ringhold.Role("shop", (ringhold.Grant(ringhold.Right.READ, b"user/"),)))
+        notes["tokens"] = {"root": root, "shop": admin_of(client).create_user("shop", roles=["shop"])}
     if HAS_DECLARED_INDEXES:  # two records swap their unique values
         swap = [ringhold.Patch("member/0", {"email": "m1"}), ringhold.Patch("member/1", {"email": "m0"})]
         client.transact().then(*swap).commit()

@@ -30,6 +30,7 @@ from support.releases import (
     RELEASE_0_9,
     RELEASE_0_10,
     RELEASE_0_11,
+    RELEASE_0_12,
 )
 
 from ringhold import Client
@@ -56,6 +57,7 @@ FIXTURE_NAMES = {
     RELEASE_0_9: "format-9",
     RELEASE_0_10: "release-0.10",
     RELEASE_0_11: "release-0.11",
+    RELEASE_0_12: "format-10",
 }
 """Only the first release with a storage format is named after it."""
 

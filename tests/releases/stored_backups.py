@@ -9,9 +9,9 @@ from pathlib import Path
 
 from releases.stopped_clusters import FIXTURE_NAMES, HERE, pack
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_11, Release
+from support.releases import RELEASE_0_11, RELEASE_0_12, Release
 
-RELEASES = (RELEASE_0_11,)
+RELEASES = (RELEASE_0_11, RELEASE_0_12)
 
 PROGRAM = """
 import sys

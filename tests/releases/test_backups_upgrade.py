@@ -12,7 +12,7 @@ from support.releases import (
     RELEASE_0_9,
     RELEASE_0_10,
     RELEASE_0_11,
-    ROLLING_RELEASES,
+    RELEASE_0_12,
 )
 from support.standby_pair import KEY, moment, one_node
 
@@ -46,7 +46,10 @@ assert backup.create_backup(client, destination, backup.BackupOptions(incrementa
 client.set("user/only in a point", '{"age": 70}')
 archiver.store_point()
 """
-RESTORE = "assert backup.run_restore(client, backup.plan_restore(client, destination)).is_complete"
+RESTORE = """
+options = backup.RestoreOptions(backup_id={0!r})
+assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
+"""
 
 
 def old_node(release, folder):
@@ -78,11 +81,12 @@ def assert_has(client, contents, *, with_versions):
         pytest.param(RELEASE_0_8, marks=pytest.mark.exhaustive, id="0.8.0"),
         pytest.param(RELEASE_0_9, marks=pytest.mark.exhaustive, id="0.9.0"),
         pytest.param(RELEASE_0_10, marks=pytest.mark.exhaustive, id="0.10.0"),
-        pytest.param(RELEASE_0_11, id="0.11.0"),
+        pytest.param(RELEASE_0_11, marks=pytest.mark.exhaustive, id="0.11.0"),
+        pytest.param(RELEASE_0_12, id="0.12.0"),
     ],
 )
 def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(release, tmp_path):
-    """A new cluster at level 8 restores the increment that this version adds before `cluster upgrade`."""
+    """A new cluster of 0.12.0 restores the increment that this version adds before `cluster upgrade`."""
     destination = backup.BackupDestination(tmp_path / "backups", KEY)
     with running_nodes([old_node(release, tmp_path / "upgraded")]) as (node,), Client(node.grpc, timeout=60) as client:
         run_old(release, ARCHIVE, node, destination)
@@ -93,7 +97,7 @@ def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(releas
         node.wait_until_ready()
         old_point, at_old_point = next(iter(newest_points(destination))), contents_of(client)
         client.set("user/at the old level", '{"age": 71}')
-        backup.create_backup(client, destination, backup.BackupOptions(incremental=True))
+        increment = backup.create_backup(client, destination, backup.BackupOptions(incremental=True))
         at_old_level = contents_of(client)
 
         assert run_ringhold("cluster", "upgrade", "--endpoints", node.grpc).returncode == 0
@@ -110,12 +114,12 @@ def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(releas
             assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
             assert_has(client, contents, with_versions=False)
 
-    back = release if release in ROLLING_RELEASES.values() else RELEASE_0_11
-    with running_nodes([old_node(back, tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
-        run_old(back, RESTORE, node, destination)
+    with running_nodes([old_node(RELEASE_0_12, tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
+        run_old(RELEASE_0_12, RESTORE.format(increment.id), node, destination)
         assert_has(client, at_old_level, with_versions=True)
 
 
+@pytest.mark.ci_variants(RELEASE_0_12.commit)
 @pytest.mark.parametrize("release", stored_backups.RELEASES, ids=lambda release: release.commit)
 def test_the_stored_backups_of_a_release_are_restored(release, tmp_path):
     """Unlike the test above, this one needs neither the git history nor a release that still runs."""

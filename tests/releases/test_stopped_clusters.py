@@ -34,6 +34,7 @@ from support.releases import (
     RELEASE_0_9,
     RELEASE_0_10,
     RELEASE_0_11,
+    RELEASE_0_12,
 )
 
 from ringhold import DecommissionNode, DuplicateValue, RequestOutcome, RingholdError, SetReplicationFactor
@@ -97,27 +98,29 @@ def test_format_2_is_served(source, engine, tmp_path):
 @pytest.mark.parametrize(
     ("release", "old_level", "engine"),
     [
-        # CI opens each format, and the directories of the previous release on both engines.
+        # CI opens the oldest format, the last one below the minimum level, and that of the previous release.
         stored(RELEASE_0_2, 2, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_2, 2, "sqlite", pytest.mark.long),
-        stored(RELEASE_0_3, 3, "rocksdb", pytest.mark.long),
+        stored(RELEASE_0_3, 3, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_3, 3, "sqlite", pytest.mark.exhaustive),
         stored(RELEASE_0_4, 4, "rocksdb", pytest.mark.exhaustive),
-        stored(RELEASE_0_4, 4, "sqlite", pytest.mark.long),
-        stored(RELEASE_0_5, 5, "rocksdb", pytest.mark.long),
+        stored(RELEASE_0_4, 4, "sqlite", pytest.mark.exhaustive),
+        stored(RELEASE_0_5, 5, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_5, 5, "sqlite", pytest.mark.exhaustive),
         stored(RELEASE_0_6, 6, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_6, 6, "sqlite", pytest.mark.exhaustive),
         stored(RELEASE_0_7, 6, "rocksdb", pytest.mark.exhaustive),
-        stored(RELEASE_0_7, 6, "sqlite", pytest.mark.long),
-        stored(RELEASE_0_8, 7, "rocksdb", pytest.mark.long),
+        stored(RELEASE_0_7, 6, "sqlite", pytest.mark.exhaustive),
+        stored(RELEASE_0_8, 7, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_8, 7, "sqlite", pytest.mark.exhaustive),
         stored(RELEASE_0_9, 8, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_9, 8, "sqlite", pytest.mark.exhaustive),
         stored(RELEASE_0_10, 8, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_10, 8, "sqlite", pytest.mark.exhaustive),
-        stored(RELEASE_0_11, 8, "rocksdb"),
+        stored(RELEASE_0_11, 8, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_11, 8, "sqlite", pytest.mark.long),
+        stored(RELEASE_0_12, 9, "rocksdb"),
+        stored(RELEASE_0_12, 9, "sqlite", pytest.mark.long),
     ],
 )
 def test_later_formats_are_served_before_and_after_the_level_is_raised(release, old_level, source, engine, tmp_path):

@@ -6,7 +6,7 @@ import pytest
 from releases.stopped_clusters import FIXTURE_NAMES, recover_alone, run_command
 from releases.unfinished_work import ACCOUNTS, ENGINE_OF, ITEMS, unpack_unfinished
 from support.nodes import running_nodes, wait_until
-from support.releases import RELEASE_0_2, RELEASE_0_11
+from support.releases import RELEASE_0_11, RELEASE_0_12
 
 from ringhold import DuplicateValue, Set
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
@@ -55,7 +55,7 @@ def assert_all_is_finished(cluster, nodes):
         run_command(cluster, nodes, "scrub", "--all")
 
 
-@pytest.mark.ci_variants(FIXTURE_NAMES[RELEASE_0_2], FIXTURE_NAMES[RELEASE_0_11])
+@pytest.mark.ci_variants(FIXTURE_NAMES[RELEASE_0_11], FIXTURE_NAMES[RELEASE_0_12])
 @each_release
 def test_a_start_finishes_it(release, tmp_path):
     cluster = unpack_unfinished(tmp_path, release)

@@ -18,7 +18,16 @@ from releases.stopped_clusters import (
     unpack,
 )
 from support.nodes import running_nodes
-from support.releases import RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_8, RELEASE_0_11
+from support.releases import (
+    RELEASE_0_2,
+    RELEASE_0_3,
+    RELEASE_0_4,
+    RELEASE_0_5,
+    RELEASE_0_6,
+    RELEASE_0_8,
+    RELEASE_0_11,
+    RELEASE_0_12,
+)
 
 ENGINE_OF = {
     RELEASE_0_2: "sqlite",
@@ -28,6 +37,7 @@ ENGINE_OF = {
     RELEASE_0_6: "rocksdb",
     RELEASE_0_8: "rocksdb",
     RELEASE_0_11: "sqlite",
+    RELEASE_0_12: "rocksdb",
 }
 """A release of each feature level that has both."""
 

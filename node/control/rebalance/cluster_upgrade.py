@@ -83,7 +83,7 @@ class ClusterUpgrade:
         lowest, highest = min(levels.values()), max(levels.values())
         if lowest < (needed := lowest_release_for(topology)) <= highest:
             # 0.12.0 supports the minimum too. But its system group would refuse the logged changes that the stored
-            # level forbids, such as a quota at level 2, and differ from the other replicas from then on.
+            # level forbids, such as a history setting at level 8, and differ from the other replicas from then on.
             old = names_except(nodes, [node_id for node_id, level in levels.items() if level >= needed])
             raise error_for(
                 Reason.CHANGE_REFUSED, f"an earlier release runs on {old}: restart all nodes with the new release first"
