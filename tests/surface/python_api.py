@@ -75,7 +75,7 @@ def class_surface(name, kind):
     }
     members |= {f"__{each}__" for each in PROTOCOLS if hasattr(kind, f"__{each}__")}
     if dataclasses.is_dataclass(kind):
-        members |= {field.name for field in dataclasses.fields(kind)}
+        members |= {field.name for field in dataclasses.fields(kind) if not field.name.startswith("_")}
     else:
         sources = [inspect.getsource(base.__init__) for base in own if is_written(vars(base).get("__init__"))]
         members |= set(OWN_ATTRIBUTE.findall("".join(sources)))
@@ -100,6 +100,8 @@ def parameter_words(function, skipped):
             words.add("*" if parameter.kind is parameter.VAR_POSITIONAL else "**")
             continue
         is_positional = parameter.kind is not parameter.KEYWORD_ONLY
+        if parameter.name.startswith("_") and not is_positional:
+            continue  # programs do not name it
         if parameter.default is parameter.empty:
             words.add(f"!{position if is_positional else parameter.name}")
         name = parameter.name
