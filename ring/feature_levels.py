@@ -19,6 +19,8 @@ DOWNTIME_LEVEL = 10
 """Replicas keep histories, journals and consistent snapshots longer by the time for which a sole node was stopped."""
 LARGE_ENTRY_HISTORY_LEVEL = 10
 """A history may exceed its limit by the changes of one large entry."""
+NAME_REUSE_LEVEL = 10
+"""An index can be declared while the entries of a dropped one with the same name are still being removed."""
 PLAIN_TEXT_LEVEL = 10
 """Every node can read a stored name or description with characters that its Python does not know."""
 JUDGMENTS_LEVEL = 10

@@ -243,7 +243,7 @@ def declare_only(client: "Client", wanted: "Sequence[DeclaredIndex]") -> None:
         if index.state == "READY" and definition_of(index) in missing:
             missing.remove(definition_of(index))
         else:
-            client.drop_index(index.name)
+            client.drop_index(index.name, wait=True)
     for definition in missing:
         client.create_index(**definition)
 

@@ -178,7 +178,7 @@ class BackupRestorer:
     def _declare_indexes(self) -> None:
         """Declare the indexes that all records fit. An index that exists before its records needs no build."""
         for name in sorted(self._plan.unfit_indexes.intersection(self._position.new_indexes)):
-            self._retrier.call(self._client.drop_index, name)  # an earlier attempt may have created it
+            self._retrier.call(self._client.drop_index, name, wait=True)  # an earlier attempt may have created it
         for index in self._early_indexes():
             # The present records get their unique values first. Otherwise a restored one could fail the build.
             # If the index fails for another reason, `_wait_for_indexes` tries again and reports it.

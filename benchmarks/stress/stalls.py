@@ -112,7 +112,9 @@ class ShapeRun:
         if any(map(self._is_chosen, ("drop", "build", "scrub", "backup and restore"))):
             self._store()
         if self._shape.declared and (self._is_chosen("drop") or self._is_chosen("build")):
-            self._measure("drop", partial(self._client.drop_index, "i0", timeout=BUILD_S_MAX), is_needed=True)
+            self._measure(
+                "drop", partial(self._client.drop_index, "i0", wait=True, timeout=BUILD_S_MAX), is_needed=True
+            )
             self._measure("build", partial(self._create_index, 0), is_needed=True)
         self._measure("scrub", partial(cluster.run_command, "scrub", "--rate", "0"))
         self._measure("backup and restore", partial(self._back_up_and_restore, backup))

@@ -278,7 +278,7 @@ class Trial:
             await self._judge(self.patch_first)
             await self._judge(self.in_shard)
         for each in await self.client.list_indexes():
-            await self.client.drop_index(each.name)
+            await self.client.drop_index(each.name, wait=True)
 
     def _calls_without_indexes(self) -> list[Any]:
         return [self.scan, self.count, self.query, self.aggregate, self.delete, self.patch_matches, self.edit]

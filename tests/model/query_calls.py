@@ -415,7 +415,7 @@ class CreateIndex(QuietQuery):
             return str((await session.client.create_index(self.name, **self.definition._asdict())).state.value)
         except ringhold.Conflict as error:
             if error.reason == ringhold.Reason.INDEX_NOT_READY:
-                await session.client.drop_index(self.name)
+                await session.client.drop_index(self.name, wait=True)
             raise
 
     def expect(self, model: Model, world: World) -> Any:
@@ -484,7 +484,7 @@ class DropIndex(QuietQuery):
 
     async def send(self, session: Session) -> Any:
         end_index_watches(session, self.name)
-        return await session.client.drop_index(self.name)
+        return await session.client.drop_index(self.name, wait=True)
 
     def expect(self, model: Model, world: World) -> Any:
         forget_index_watches(model, self.name)

@@ -75,11 +75,11 @@ back_up()
         assert client.create_index("old", prefix="r/", fields=["-x"]).rules == 2
         client.rebuild_index("old")
         assert keys(client.find("old", 1)) == ["r/1"]
-        client.drop_index("old")
+        client.drop_index("old", wait=True)
         restore(client)
         assert keys(client.find("old", 1)) == ["r/1"]
 
-        client.drop_index("old")
+        client.drop_index("old", wait=True)
         client.create_index("old", prefix="r/", fields=["-x"])
         with pytest.raises(backup.RestoreRefused, match="another index old"):
             restore(client)
@@ -117,8 +117,8 @@ writer.set("w/1", "", {"b_old": "x"})
                 writer.set("w/1", "", {"b_new": "x"})
             states = [(each.name, each.state.value) for each in owner.list_indexes()]
             assert states == [("an_day", "FAILED"), ("an_email", "READY")]
-            assert analyst.drop_index("an_day")
-            assert owner.drop_index("an_email")
+            assert analyst.drop_index("an_day", wait=True)
+            assert owner.drop_index("an_email", wait=True)
 
 
 def test_a_rebuild_adds_the_records_that_the_first_rules_have_missed(monkeypatch, capsysbinary):
@@ -175,7 +175,7 @@ for key, value in {"lacking": "{}", "text": '{"genre": "1"}', "nan": '{"genre": 
         backup.create_backup(client, backup.BackupDestination("backups"))
         client.delete_range(whole_cluster=True)
         for each in client.list_indexes():
-            client.drop_index(each.name)
+            client.drop_index(each.name, wait=True)
         restore(client)
         restored = [(*each.fields, each.rules) for each in client.list_indexes()]
         assert restored == [("genre", 1), ("$.a", 1), ("a:default=1", 2)]
@@ -203,7 +203,7 @@ back_up()
             with pytest.raises(DuplicateValue):
                 client.set("3", '{"name": "ANN", "active": true}')
             assert keys(client.find("i", "ann")) == ["1"]
-            client.drop_index("i")
+            client.drop_index("i", wait=True)
             restore(client)
 
 
@@ -294,7 +294,7 @@ back_up()
             assert keys(client.find(name, 1)) == ["r/1"]
             with pytest.raises(DuplicateValue):
                 client.set("r/2", '{"n": 1}')
-            client.drop_index(name)
+            client.drop_index(name, wait=True)
             restore(client)
         with pytest.raises(InvalidRequest, match="reserved"):
             client.rebuild_index(name)

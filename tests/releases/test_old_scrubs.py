@@ -88,7 +88,7 @@ def test_its_stored_sums_are_exact_after_a_crash(node):
     with scrubbing(node, None), Client(node.grpc, timeout=60) as client:
         wait_for_some_records(node)
         client.create_index("b", prefix="k", fields=["a", "b"])
-        client.drop_index("a")
+        client.drop_index("a", wait=True)
         assert client.delete_range(prefix="k001") == 10
         client.set("k0001", b'{"a":"x"}', ttl=3_600)
     rows = rows_of(node)

@@ -52,7 +52,8 @@ class CopiedIndexes:
         for index in self._call(self._client.list_indexes):
             if definition_of(index) not in wanted or index.state == "DROPPING":
                 self._note(f"dropping index {index.name!r}, which is not ready in the source with this definition")
-                self._while_in_charge(partial(self._client.drop_index, index.name))
+                # The source may have given records explicit entries under the name since.
+                self._while_in_charge(partial(self._client.drop_index, index.name, wait=True))
 
     def drop_unique_on(self, key: bytes) -> None:
         """Drop the unique indexes on a key. Built again one by one, they accept more values than one write can."""

@@ -164,7 +164,7 @@ def drop_index(
     options: ClientOptions,
     name: IndexName,
     yes: Annotated[bool, option("--yes -y", "Drop the index without asking.")] = False,
-    wait: Annotated[bool, option("--wait", "Return when its entries are removed and its name is free.")] = False,
+    wait: Annotated[bool, option("--wait", "Return when its entries are removed.")] = False,
 ) -> None:
     """Drop a declared index, after confirmation. The records are kept."""
     with options.connect() as client:

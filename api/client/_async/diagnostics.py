@@ -19,7 +19,7 @@ from ringhold.ring.feature_levels import BORROWED_READINGS_LEVEL
 from ...errors import InvalidRequest, Reason, RingholdWarning
 from .._core import call_rules
 from .._core.application_warnings import warn_application
-from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of, empty_build_text, is_understood
+from .._core.declared_indexes import DeclaredIndex, definition_of, empty_build_text, is_understood
 from .._core.index_names import DECLARED_FOR_S, EXPLICIT_FOR_S, UNKNOWN_FOR_S, check_index_covers, missing_index
 from .._core.wire import CheckedFilter, CheckedTuple
 from .._transport.channels import now_s
@@ -360,8 +360,8 @@ class AsyncLookupDiagnostics(AsyncDiagnostics):
 
 
 def prefixes_of(indexes: Mapping[str, DeclaredIndex] | None) -> dict[str, bytes]:
-    """The key prefix of each listed index that is not being dropped."""
-    return {name: it.prefix for name, it in (indexes or {}).items() if it.state is not DeclaredIndexState.DROPPING}
+    """The key prefix of each listed index."""
+    return {name: it.prefix for name, it in (indexes or {}).items()}
 
 
 def diagnostics_of(owner: HasSender, criteria: "Criteria", timeout: Duration | None) -> AsyncDiagnostics:

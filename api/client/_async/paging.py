@@ -110,8 +110,13 @@ async def names_with_entries(sender: AsyncSender) -> list[str]:
     return sorted({index.name async for page in pages for index in page.indexes})
 
 
-async def index_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """Lists the indexes, or at least `name`."""
+async def index_listing(sender: AsyncSender, timeout: Duration | None) -> IndexListing:
+    """Lists the indexes without those that are being dropped, which serve no query and refuse no write."""
+    return {name: it for name, it in (await complete_listing(sender, timeout)).items() if it.state != "DROPPING"}
+
+
+async def complete_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:
+    """Lists the indexes in all states, or at least `name`."""
     request = ListDefinitionsRequest(name=name)
     return listing_of(await sender.bulk_read(request, timeout))
 
@@ -120,4 +125,4 @@ async def index_after_pause(
     sender: AsyncSender, name: str, pauses: Iterator[float], timeout: Duration | None
 ) -> DeclaredIndex | None:
     await timers.sleep(next(pauses, PAUSE_S_MAX))
-    return (await index_listing(sender, timeout, name)).get(name)
+    return (await complete_listing(sender, timeout, name)).get(name)

@@ -111,8 +111,13 @@ def names_with_entries(sender: Sender) -> list[str]:
     return sorted({index.name for page in pages for index in page.indexes})
 
 
-def index_listing(sender: Sender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """Lists the indexes, or at least `name`."""
+def index_listing(sender: Sender, timeout: Duration | None) -> IndexListing:
+    """Lists the indexes without those that are being dropped, which serve no query and refuse no write."""
+    return {name: it for name, it in (complete_listing(sender, timeout)).items() if it.state != "DROPPING"}
+
+
+def complete_listing(sender: Sender, timeout: Duration | None, name: str = "") -> IndexListing:
+    """Lists the indexes in all states, or at least `name`."""
     request = ListDefinitionsRequest(name=name)
     return listing_of(sender.bulk_read(request, timeout))
 
@@ -121,4 +126,4 @@ def index_after_pause(
     sender: Sender, name: str, pauses: Iterator[float], timeout: Duration | None
 ) -> DeclaredIndex | None:
     time.sleep(next(pauses, PAUSE_S_MAX))
-    return (index_listing(sender, timeout, name)).get(name)
+    return (complete_listing(sender, timeout, name)).get(name)

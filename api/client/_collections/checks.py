@@ -282,8 +282,6 @@ def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[b
 
 def check_before_write(model: type, index: ModelIndex, found: DeclaredIndex | None) -> None:
     """Raises unless the existing index of that name enforces a unique `index`, and agrees about the shard key."""
-    if found is not None and found.state == "DROPPING":
-        found = None
     if (
         found is not None
         and (index.is_sharded_as(found) or index.definition.unique)

@@ -131,7 +131,7 @@ class ClusterStore(RingholdRecords):
         run_restore(self._client, plan_restore(self._client, BackupDestination(str(place))))
 
     def indexes(self) -> set[str]:
-        return {each.name for each in self._client.list_indexes()}
+        return {each.name for each in self._client.list_indexes() if each.state != "DROPPING"}
 
     def create_index(self, index: Index) -> None:
         self._client.create_index(index.name, prefix=PREFIX, fields=index.fields, unique=index.is_unique)
@@ -142,9 +142,10 @@ class ClusterStore(RingholdRecords):
 
     def drop_index(self, name: str) -> None:
         self._client.drop_index(name)
+        self._is_removing_entries = True
 
     def settle(self) -> None:
-        """The nodes remove the old entries of a rebuilt index after the call has returned."""
+        """The nodes remove the old entries of a rebuilt or dropped index after the call has returned."""
         while self._is_removing_entries:
             time.sleep(POLL_S)
             builds = samples_of(self._cluster.http, "ringhold_index_build_partitions")

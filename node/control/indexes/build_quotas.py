@@ -80,6 +80,13 @@ class BuildQuotas:
         if full and (await self._read_mode(deadline)).kind != ClusterMode.KIND_STANDBY:
             raise build_refused(full[0])
 
+    def is_full_around(self, prefix: bytes) -> bool:
+        """Whether a quota is used up to which the entries of an index on this prefix may count."""
+        around = [
+            each for each in self._sums.quotas if prefix.startswith(each.prefix) or each.prefix.startswith(prefix)
+        ]
+        return any(self._sums.share_of(each) <= 0 for each in around)
+
     async def sum_if_spent(self) -> None:
         """Refresh the sums if this node has used its share. Call it between steps, once the last one is applied."""
         if self._room.is_spent:

@@ -160,9 +160,22 @@ class Catalogs:
             entries = context.engine.scan(*index_range(group, name, Bounds(b"", b"")), limit=REMOVED_AT_ONCE)
             keys = sorted({key_of_entry(stored_key) for stored_key, _ in entries})
             live = next((key for key in keys if not is_expired(key, group, context, router)), None)
-            if live is not None or not keys:
+            if not keys:
+                return self._key_in_prepared_part(group, name)
+            if live is not None:
                 return live
             await remove_expired(keys, group, context, router)
+
+    def _key_in_prepared_part(self, group: int, name: str) -> bytes | None:
+        """A key to which a prepared transaction may give an explicit entry under the name of a dropped index.
+
+        Replicas fail a new index for such a transaction, but they look only at its stored name. That differs from the
+        name while a dropped index holds it. No further such transaction can be prepared during that time.
+        """
+        machine = self._router.groups.state_machine(group)
+        if isinstance(machine, RecordStateMachine) and (key := machine.parts.key_with_explicit_entry(name)):
+            return key if name in machine.indexes.outline(self._context.engine).reserved_names else None
+        return None
 
     def _command(self, request: CatalogRequest) -> bytes:
         """Check a catalog and build its command, because a replica would stop at one that it can't read (P11)."""

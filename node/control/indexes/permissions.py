@@ -93,6 +93,21 @@ def check_room_for_successor(user: Permissions | None, catalog: Catalog) -> None
         raise error_for(Reason.CHANGE_REFUSED, f"user {user.user} has {own} rebuilds, and may have no more: {advice}")
 
 
+def has_room_for_namesake(catalog: Catalog) -> bool:
+    """Whether the catalog can take another entry for a name that it has already."""
+    return len(catalog.entries) - len({each.name for each in catalog.entries}) < REBUILDS_MAX
+
+
+def is_short_of_room(catalog: Catalog) -> bool:
+    """Whether the dropped entries of the catalog could get the next index or rebuild refused.
+
+    What comes next is unknown, and a user gets only a share of each limit. So half of a limit counts as short.
+    """
+    entries = catalog.entries[:]
+    passing = sum(each.is_dropped or each.is_successor for each in entries)
+    return passing > REBUILDS_MAX // 2 or sum(definition_of(each).places for each in entries) > DEFINITIONS_MAX // 2
+
+
 def check_drop(user: Permissions, name: str, entry: CatalogEntry | None, everybody: Iterable[Permissions]) -> None:
     """Check that the user may drop an index. `entry` is None if no index has the name. Raises AccessDenied."""
     if entry is not None and _is_imposed_on(user, entry, everybody):

@@ -16,6 +16,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import DeclaredIndex
 from ringhold.core.language.indexes.index_definitions import FIRST_RULES, LATEST_RULES, SIGNED_RULES, notation_of
 from ringhold.ring.access import Permissions, Right
+from ringhold.ring.feature_levels import NAME_REUSE_LEVEL
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ...base.runtime.slices import Slice
@@ -51,6 +52,8 @@ from .permissions import (
     check_reads_all,
     check_room_for_index,
     check_room_for_successor,
+    has_room_for_namesake,
+    is_short_of_room,
     may_see,
 )
 from .requested import (
@@ -126,26 +129,16 @@ class IndexService:
         while True:
             catalog, copies = await coordinator.reconcile(deadline)
             entry = current_entry(catalog, name)
-            if entry is None:
-                check_may_constrain(user, sent.prefix)
-                wanted = new_definition(sent, rules_max)
-                check_index_enabled(wanted, self._context.topology_store.topology)
-                check_room_for_index(user, wanted, catalog)
-                check_new_name(name, wanted.rules, catalog)
-                await self._quotas.check(user, wanted.prefix, deadline)
-                if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
+            if entry is None or entry.is_dropped:
+                entry = await self._new_entry(sent, rules_max, catalog, user, deadline)
+                if keys := await self._keys_with_explicit_entries(name, copies, deadline):
                     if (await coordinator.reconcile(deadline))[0] != catalog:
                         continue  # they may be those of the same index, which another caller has just created
                     raise name_taken(name, keys, user)
-                entry = entry_of(wanted, catalog.version + 1)
-                self._vouch_for_claims(entry)
-                self._note_starter(entry, user)
                 if await coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                     self._context.log("index_created", index=name)
                     is_new = True
                 continue
-            if entry.is_dropped:
-                raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
             if not asks_for(sent, definition_of(entry), rules_max):
                 message = f"index {name!r} has another definition: drop it first, or rebuild it"
                 raise error_for(Reason.CHANGE_REFUSED, message)
@@ -157,6 +150,39 @@ class IndexService:
             self._note_starter(entry, user)
             if await self._build_again(entry, catalog, copies, deadline):
                 return pb2.CreateIndexResponse(index=await self._wait_for_build(entry, user, deadline))
+
+    async def _new_entry(
+        self, sent: pb2.IndexDefinition, rules_max: int, catalog: Catalog, user: Permissions | None, deadline: float
+    ) -> CatalogEntry:
+        """Check that the user may declare an index whose name has no current entry, and return the entry to add."""
+        follows_drop = current_entry(catalog, sent.name) is not None
+        if follows_drop and not self._may_reuse(sent.name, catalog):
+            raise error_for(Reason.CHANGE_REFUSED, f"index {sent.name!r} is still being dropped: try again later")
+        check_may_constrain(user, sent.prefix)
+        wanted = new_definition(sent, rules_max)
+        check_index_enabled(wanted, self._context.topology_store.topology)
+        check_room_for_index(user, wanted, catalog)
+        check_new_name(sent.name, wanted.rules, catalog)
+        await self._quotas.check(user, wanted.prefix, deadline)
+        entry = entry_of(wanted, catalog.version + 1)
+        if follows_drop:  # stored under its id, it shares no entry, claim or page token with the dropped index
+            entry.token_id = entry.id
+        self._vouch_for_claims(entry)
+        self._note_starter(entry, user)
+        return entry
+
+    def _may_reuse(self, name: str, catalog: Catalog) -> bool:
+        """Whether a new index can have a name that dropped entries of the catalog still hold."""
+        is_enabled = self._context.topology_store.topology.feature_level >= NAME_REUSE_LEVEL
+        return is_enabled and public_name(name) == name and has_room_for_namesake(catalog)
+
+    async def _keys_with_explicit_entries(
+        self, name: str, copies: Sequence[CatalogCopy], deadline: float
+    ) -> list[bytes]:
+        """At most one key from each partition. One that is still dropping an index of the name has only its entries."""
+        partitions = zip(self.coordinator.partitions, copies, strict=True)
+        undeclared = [group for group, copy in partitions if name not in copy.outline.declared]
+        return await self.catalogs.keys_with_entries(undeclared, name, deadline)
 
     def _note_starter(self, entry: CatalogEntry, user: Permissions | None) -> None:
         entry.started_by = "" if user is None else user.user
@@ -199,21 +225,28 @@ class IndexService:
     async def drop(
         self, request: pb2.DropIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.DropIndexResponse:
-        dropped_id = 0
+        dropped_id, has_dropped = 0, False
         user = self._permissions(author)
         while True:
             catalog, _ = await self.coordinator.reconcile(deadline)
             entry = current_entry(catalog, request.name)
-            if entry is not None and entry.token_id and not entry.is_dropped:
+            if entry is not None and entry.token_id and not entry.is_dropped and not has_dropped:
                 dropped_id = 0  # a successor may have replaced the index before this call could drop it
             if user is not None and not dropped_id:
                 check_drop(user, request.name, entry, self._all_permissions())
             if entry is None or entry.is_dropped or dropped_id not in (0, entry.id):
-                return pb2.DropIndexResponse(existed=bool(dropped_id) or entry is not None)
+                existed = bool(dropped_id) or entry is not None
+                return pb2.DropIndexResponse(existed=existed, can_be_replaced=self._can_replace(request.name, catalog))
             dropped_id = entry.id
             drop_entries(catalog, entry.name)
-            if await self.coordinator.replace(catalog, catalog.entries, deadline):
+            if has_dropped := await self.coordinator.replace(catalog, catalog.entries, deadline):
                 self._context.log("index_dropped", index=entry.name)
+
+    def _can_replace(self, name: str, catalog: Catalog) -> bool:
+        """Whether the caller of a drop can go on, or needs the name or the room that only the clean-up frees."""
+        left = [each for each in catalog.entries if each.name == name and each.is_dropped]
+        is_short = is_short_of_room(catalog) or any(self._quotas.is_full_around(each.prefix) for each in left)
+        return self._may_reuse(name, catalog) and not is_short
 
     async def rebuild(
         self, request: pb2.RebuildIndexRequest, deadline: float, author: Author | None = None
@@ -284,7 +317,8 @@ class IndexService:
             if slice_.spend(PART_WORK * max(1, len(copies))):
                 await slice_.pause()
             entry = current_entry(of_name, name)
-            if entry is not None and (user is None or any(may_see(user, each) for each in of_name.entries)):
+            shown = [each for each in of_name.entries if each == entry or not each.is_dropped]
+            if entry is not None and (user is None or any(may_see(user, each) for each in shown)):
                 described = describe_with_successor(entry, of_name, copies, user, silent)
                 if not silent:
                     defer_failure(described, copies)

@@ -229,7 +229,8 @@ async def list_definitions(call: RestCall, _given: Parameters) -> DeclaredIndexe
 async def drop_index(call: RestCall, given: DefinitionParameters) -> DroppedIndexJson:
     """Drop a declared index, and keep the records.
 
-    Its entries are removed in the background. Then its name is free.
+    Its entries are removed in the background. Until then it is listed as DROPPING, and its name takes no explicit
+    entries.
     """
     name = index_name(given.name)
     return DroppedIndexJson(name=name, existed=(await call.run(indexes_pb2.DropIndexRequest(name=name))).existed)

@@ -49,7 +49,7 @@ The message follows it. Like a wrapped command, a leader makes it itself, and ac
 VERSION_MAX = 2**62
 
 REBUILDS_MAX = 8
-"""The entries of a catalog beyond one for each name: successors, and replaced indexes that are still being removed."""
+"""The entries of a catalog beyond one for each name: successors, and earlier indexes that are still being removed."""
 
 OUTLINES_CACHED_MAX = 16
 """An outline takes up to a few MiB. A state machine keeps its own outline even after the cache has dropped it."""
@@ -260,7 +260,7 @@ class Outline:
 
     @cached_property
     def rebuilt_names(self) -> frozenset[str]:
-        """The public names of the declared indexes that a rebuild has made."""
+        """The public names of the declared indexes that are stored under their ids (stored_names.py)."""
         return frozenset(each.name for each in self.definitions_in((*MAINTAINED, DROPPING)) if each.stored_suffix)
 
     @cached_property

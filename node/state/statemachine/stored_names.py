@@ -1,6 +1,7 @@
 r"""The names under which the entries and the claims of declared indexes are stored.
 
-During a rebuild two indexes have one name, so each index that a rebuild has made adds its id to it:
+Two indexes have one name during a rebuild, and if one is declared while the entries of a dropped one are still being
+removed. In both cases the later index adds its id to the name:
 
 >>> join_stored_name("by_city", 7)
 'by_city\x1f#7'
@@ -22,7 +23,7 @@ _WITH_ID = re.compile(rf"(.+){SEPARATOR}([1-9][0-9]{{0,18}})", re.DOTALL)
 
 
 def stored_name(entry: CatalogEntry) -> str:
-    return join_stored_name(entry.name, entry.id) if entry.token_id else entry.name  # only a rebuild sets `token_id`
+    return join_stored_name(entry.name, entry.id) if entry.token_id else entry.name  # only those have a `token_id`
 
 
 def join_stored_name(name: str, rebuilt_id: int) -> str:

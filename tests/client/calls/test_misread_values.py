@@ -148,7 +148,7 @@ async def test_a_missing_index_is_an_error_and_an_empty_one_is_not():
                 with pytest.raises(InvalidRequest, match=r"'by_mial' is not declared .* did you mean 'by_mail'"):
                     await lookup(name, "new", where=where)
         (await client.watch(index=("by_mails", "a"))).close()
-        await view.drop_index("by_mail")
+        await view.drop_index("by_mail", wait=True)
         for lookup in lookups:
             with pytest.raises(InvalidRequest) as raised:
                 await lookup("by_mail", "a")

@@ -42,7 +42,7 @@ def client(shared_one):
     with Client(shared_one.grpc, timeout=60) as client:
         for index in client.list_indexes():
             if index.name != "by_age":
-                client.drop_index(index.name)
+                client.drop_index(index.name, wait=True)
         client.delete_range(whole_cluster=True)
         fill(client, RECORDS)
         yield client

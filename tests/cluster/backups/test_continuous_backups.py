@@ -103,7 +103,7 @@ def test_a_standby_follows_and_is_promoted(pair):
     pair.copy()
     change_in_every_way(source)
     set_names(source, "bcaef")
-    source.drop_index("by_age")
+    source.drop_index("by_age", wait=True)
     source.create_index("by_age", prefix="user/", fields=["id"])
     point = pair.copy()
     for write in (
@@ -321,7 +321,7 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
     pair.copy()
     with pytest.raises(backup.RestoreRefused, match="the source lacked records"):
         backup.plan_promotion(pair.target, pair.destination, at=moment(during))
-    pair.target.drop_index("by_age")
+    pair.target.drop_index("by_age", wait=True)
     (problem,) = problems_of_promotion(pair.target, None)
     assert "indexes differ from the source" in problem
 
@@ -410,11 +410,11 @@ def test_an_earlier_backup_stands_in_for_one_with_a_damaged_inventory(pair):
 @pytest.mark.exhaustive
 def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, monkeypatch):
     pair.copy()
-    pair.source.drop_index("by_age")
+    pair.source.drop_index("by_age", wait=True)
     pair.point()
     drop_index = Client.drop_index
 
-    def be_cut_off(_client, name):
+    def be_cut_off(_client, name, **_):
         monkeypatch.setattr(Client, "drop_index", drop_index)
         backup.promote_standby(pair.target, pair.destination)
         pair.target.create_index(name, prefix="user/", fields=["id"], unique=True)
@@ -515,7 +515,7 @@ def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
             lambda: source.admin.create_user("leaver", roles=["admin"]),
             lambda: source.admin.change_access(DeleteUser("leaver")),
             lambda: source.create_index("by_id", prefix="user/", fields=["id"], filter={"age": 3}),
-            lambda: source.drop_index("by_age"),
+            lambda: source.drop_index("by_age", wait=True),
         ):
             change()
             with pytest.raises(backup.BackupError, match="has not stored the last restore point"):
@@ -592,7 +592,7 @@ def test_a_repeated_freeze_does_not_wait_for_a_rare_point(pair, monkeypatch):
         archiver = threads.submit(backup.follow_cluster, pair.source, pair.destination, options, None, stop)
         try:
             first_ms = backup.freeze_cluster(pair.source, pair.destination)
-            pair.source.drop_index("by_age")
+            pair.source.drop_index("by_age", wait=True)
             assert backup.freeze_cluster(pair.source, pair.destination) > first_ms
         finally:
             stop.set()

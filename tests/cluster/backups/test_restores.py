@@ -39,7 +39,7 @@ def client(node):
     with Client(node.grpc, timeout=60) as client:
         client.delete_range(whole_cluster=True)
         for index in client.list_indexes():
-            client.drop_index(index.name)
+            client.drop_index(index.name, wait=True)
         client.batch([Set(key, value) for key, value in RECORDS.items()])
         yield client
 
@@ -188,7 +188,7 @@ def test_a_restore_stops_if_another_one_takes_over(client, destination, restore,
 def test_a_value_that_a_client_takes_meanwhile_stays_unique(client, destination, restore, before_batch):
     declare_unique(client)
     backup.create_backup(client, destination)
-    client.drop_index("n")
+    client.drop_index("n", wait=True)
     before_batch(0, lambda: client.set("r/new", RECORDS[b"r/07"]))
     summary = restore("--overwrite", code=1, says="'r/07' was not restored")
     assert (summary["records"], summary["rejected"], states(client)) == (39, 1, {"n": "READY"})
@@ -207,7 +207,7 @@ def test_a_backup_with_a_failed_index_loses_no_record(client, destination, resto
         assert (summary["failed_indexes"], states(client)) == ([], {"n": "FAILED"})
         assert values(client) == RECORDS | {b"r/odd": odd}
         client.drop_index("n", wait=False)
-    client.drop_index("n")
+    client.drop_index("n", wait=True)
     client.set("r/odd", "{}")
     client.create_index("n", prefix="r/", fields=["n"], unique=unique)
     restore("--overwrite", code=1, says="would reject")
@@ -249,7 +249,7 @@ def test_an_index_keeps_its_rules(client, destination, restore):
 def test_nothing_is_deleted_if_the_name_of_an_index_is_taken(client, destination, restore):
     declare_unique(client)
     backup.create_backup(client, destination)
-    client.drop_index("n")
+    client.drop_index("n", wait=True)
     client.set("other", "", indexes={"n": "explicit"})
     before = list(client.scan())
     restore("--prefix", "r/", "--overwrite", code=1, says="'other' of the cluster has an explicit entry")
@@ -318,7 +318,7 @@ def test_only_missing_leaves_a_unique_value_with_the_present_record(client, dest
     client.delete_range(prefix="r/1")
     client.set("r/00", RECORDS[b"r/10"])
     if is_dropped:
-        client.drop_index("n")
+        client.drop_index("n", wait=True)
     summary = restore("--prefix", "r/", "--only-missing", code=1, says="'r/10' was not restored")
     assert (summary["records"], summary["kept"], summary["rejected"]) == (9, 30, 1)
     assert [each.key for each in client.find("n", 10)] == [b"r/00"]
@@ -527,7 +527,7 @@ def test_an_index_that_is_rebuilt_during_a_restore_has_not_failed(client, destin
     before_batch(3, lambda: client.rebuild_index("n"))
     restore("--overwrite")
     backup.create_backup(client, destination)
-    client.drop_index("n")
+    client.drop_index("n", wait=True)
     restore("--overwrite")
     assert (client.count_matches("n"), client.list_indexes()[0].rules) == (40, 2)
 
@@ -564,7 +564,7 @@ def test_a_program_that_only_unpacks_the_result_overlooks_no_loss(client, destin
     backup.create_backup(client, destination)
     with pytest.raises(backup.RestoreIncomplete, match="has rejected 1"):
         restore()
-    client.drop_index("n")
+    client.drop_index("n", wait=True)
     twins = [ArchivedRecord(key, b'{"n": 1}', 1, 1) for key in (b"r/a", b"r/b")]
     handmade_backup(destination, [twins], indexes=[ArchivedIndex("n", b"r/", ("n",), unique=True)])
     with pytest.raises(backup.RestoreIncomplete, match="'n' has failed: correct its records"):
@@ -579,6 +579,6 @@ def test_records_are_not_blamed_for_an_index_that_gets_other_fields(client, dest
     before_batch(3, lambda: client.rebuild_index("n", fields=["n", "m"]))
     ended = run("backup", "restore", str(destination), "--overwrite", "--yes", "--timeout", "60")
     assert (ended.code, b"correct its" in ended.out, b"got another definition" in ended.out) == (1, False, True)
-    client.drop_index("n")
+    client.drop_index("n", wait=True)
     restore("--only-missing")
     assert (client.list_indexes()[0].fields, client.count_matches("n")) == (("n",), 40)

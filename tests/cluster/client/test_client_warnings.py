@@ -40,7 +40,7 @@ def client(shared_one):
         yield connected
         connected.delete_range(prefix=PREFIX)
         for index in User.__indexes__:
-            connected.drop_index(index.name)
+            connected.drop_index(index.name, wait=True)
 
 
 @pytest.fixture(autouse=True)

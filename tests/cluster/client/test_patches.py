@@ -30,7 +30,7 @@ def test_a_view_patches_and_indexes_and_watchers_follow(shared_one):
         assert (version > record.version, type(missing)) == (True, KeyNotFound)
         assert view.transact().then(Patch("1", '{"day": null}'), Get("1")).commit().results[1].value == {"n": 1}
         assert [view.count_matches(*each) for each in queries] == [0, 0, 1]
-        view.drop_index("patched_day")
+        view.drop_index("patched_day", wait=True)
 
 
 async def test_64_tasks_patch_one_record(shared_one):

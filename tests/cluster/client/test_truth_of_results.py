@@ -41,7 +41,7 @@ def client(shared_one):
         connected.set(PREFIX + "unfit", "{}")
         yield connected
         connected.delete_range(prefix=PREFIX)
-        connected.drop_index("truth.team")
+        connected.drop_index("truth.team", wait=True)
 
 
 @pytest.mark.parametrize("call", CALLS)

@@ -196,7 +196,7 @@ def test_an_import_is_repeated_under_declared_indexes(client: Client) -> None:
     try:
         assert [import_file(client, exported_lines(*rows), layout).stored for _ in range(2)] == [120, 120]
     finally:
-        client.drop_index("by_mail")
+        client.drop_index("by_mail", wait=True)
 
 
 def test_ctrl_c_reaches_a_program(client: Client, tmp_path: Path) -> None:
@@ -331,7 +331,7 @@ def test_declared_indexes_on_typed_columns_answer_as_sqlite_does(client: Client,
             expected = [key for (key,) in database.execute(f"SELECT key FROM invoice WHERE {condition}, key")]
             assert expected
             assert [match.key for match in client.find(name, start=start)] == expected
-            client.drop_index(name)
+            client.drop_index(name, wait=True)
 
 
 def test_a_stored_ttl_that_looks_like_a_unix_time_is_imported(client: Client) -> None:

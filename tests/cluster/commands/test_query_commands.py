@@ -223,7 +223,7 @@ async def test_a_view_of_the_asynchronous_client_stays_in_its_namespace(shared_o
         assert root.count(prefix="sale/b/") == root.count() == 6
         await client.create_index("brief", prefix="sale/", fields=["buyer"], wait=True)
         async with await shop.watch(index=("brief", 7)) as watch:
-            await client.drop_index("brief")
+            await client.drop_index("brief", wait=True)
             with pytest.raises(Conflict, match="was dropped"):
                 await watch.poll(wait=60)
 

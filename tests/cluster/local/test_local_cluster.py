@@ -47,7 +47,7 @@ def test_it(ringhold_client, change):
     if change == "add":
         ringhold_client.create_index("city", fields=["city"])
     if change == "drop":
-        ringhold_client.drop_index("mail")
+        ringhold_client.drop_index("mail", wait=True)
     if change == "add users":
         ringhold_client.admin.create_user("root", roles=["admin"])
 """
@@ -342,7 +342,7 @@ def test_a_reset_removes_quotas_and_brings_back_the_filter_of_an_index():
     """Also if an index that differs only in its filter has taken the name."""
     with LocalCluster() as cluster, cluster.client(timeout=60) as client:
         kept = client.create_index("open", prefix="user/", fields=["login"], filter={"closed": False})
-        client.drop_index("open")
+        client.drop_index("open", wait=True)
         client.create_index("open", prefix="user/", fields=["login"])
         client.admin.set_quota("user/", 0)
         cluster.reset(keep_indexes=[kept])

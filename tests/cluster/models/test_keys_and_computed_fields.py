@@ -36,4 +36,4 @@ def test_concurrent_patches_of_two_fields_leave_the_right_value_under_the_text_o
         done = run_ringhold("get", "songs/7", "-o", "plain", "--endpoints", shared_three[0].grpc)
         assert done.returncode == 0, done.stderr
         assert json.loads(done.stdout) == {"plays": 10, "likes": 10, "score": 1_010}
-        client.drop_index("songs_by_score")
+        client.drop_index("songs_by_score", wait=True)

@@ -44,7 +44,7 @@ def shared_client(shared_one):
 def client(shared_client):
     yield shared_client
     shared_client.delete_range(prefix=PREFIX)
-    shared_client.drop_index("changed")
+    shared_client.drop_index("changed", wait=True)
 
 
 def holding(annotation: Any, default: Any = ...) -> Any:

@@ -254,7 +254,7 @@ def test_an_index_with_a_path_that_the_model_does_not_write_is_refused(client, k
     people.rebuild_indexes()
     assert [each.fields for each in people.ensure_indexes()] == [(stored,)]
     assert [each.key for each in people.find("outdated", "0150")] == [b"1"]
-    client.drop_index("outdated")
+    client.drop_index("outdated", wait=True)
 
 
 def test_a_write_that_would_lose_a_field_stores_nothing(client):

@@ -269,7 +269,7 @@ def test_all_that_an_index_takes_for_equal_finds_the_record(client, kind, value,
             assert [record.value.field for record in typed.find("typed", each)] == [value]
         assert typed.explain_query("typed", value).partitions == 1
     finally:
-        client.drop_index("typed")
+        client.drop_index("typed", wait=True)
         typed.delete_range(prefix="")
 
 

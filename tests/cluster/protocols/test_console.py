@@ -207,7 +207,7 @@ def test_a_unique_index_is_declared_and_shown(served: Served) -> None:
     assert browser.post("indexes", name="mail", prefix="mail/", fields="mail", unique="on").status == 303
     assert "mail unique" in browser.get("indexes").text
     assert [each.name for each in served.client.list_indexes() if each.unique] == ["mail"]
-    served.client.drop_index("mail")
+    served.client.drop_index("mail", wait=True)
 
 
 def test_a_descending_index_is_declared_and_an_empty_build_is_shown(served: Served) -> None:
@@ -219,7 +219,7 @@ def test_a_descending_index_is_declared_and_an_empty_build_is_shown(served: Serv
     for points in (1, 2):
         served.client.set(f"score/{points}", f'{{"points": {points}, "name": "ann"}}')
     assert re.findall(r"(\d), ann", browser.get("query", index="best", **{"from": "0"}).text) == ["2", "1"]
-    served.client.drop_index("best")
+    served.client.drop_index("best", wait=True)
 
 
 def test_the_editor_says_where_json_is_broken(served: Served) -> None:
@@ -430,7 +430,7 @@ def test_a_user_without_the_permission_query_is_told_that(served: Served) -> Non
             people.count_by_value("person_mail")
         with pytest.raises(AccessDenied, match="permission write"):
             people.set("1", Person("a"))
-        served.client.drop_index("person_mail")
+        served.client.drop_index("person_mail", wait=True)
         served.client.admin.change_access(Role("reader", (Grant(Right.QUERY), Grant(Right.WRITE, b"people/1/"))))
         for call in (lambda: people.count_by_value("person_mail"), lambda: people.set("1/1", Person("a"))):
             with pytest.raises(Conflict, match="does not exist: call ensure_indexes"):
@@ -462,7 +462,7 @@ def test_the_boxes_of_a_compound_index_take_numbers_without_a_type(served: Serve
     assert "field 1 is empty" in browser.get("query", index="seat", field2="2").text
     assert "'saet' is not declared and has no entries" in browser.get("query", index="saet").text
     assert "not declared" not in browser.get("query", index="seat", field1="9").text
-    served.client.drop_index("seat")
+    served.client.drop_index("seat", wait=True)
 
 
 def test_json_has_columns_and_an_indented_form(served: Served) -> None:
@@ -509,7 +509,7 @@ def test_a_filter_has_a_plan_and_pages_in_both_directions(served: Served) -> Non
     assert (numbers[0] + numbers[1] + numbers[2], numbers[3]) == (list(range(119, 9, -1)), numbers[1])
     second = browser.ask("GET", links_of(browser.get("records", prefix="f/"))["Next page"])
     assert "f/049" in browser.ask("GET", links_of(second)["Previous page"]).text
-    served.client.drop_index("by_n")
+    served.client.drop_index("by_n", wait=True)
 
 
 def test_the_tree_has_totals_and_quotas_and_only_what_the_user_may_read(served: Served) -> None:

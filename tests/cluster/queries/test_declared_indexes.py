@@ -36,7 +36,7 @@ def test_an_index_is_built_maintained_and_dropped(shared_three):
         assert not view.get("1").indexes
         with pytest.raises(InvalidRequest, match="'declared_tag', field 'tags'"):
             view.set("1", b'{"tags": {}}')
-        assert view.drop_index("declared_tag")
+        assert view.drop_index("declared_tag", wait=True)
         assert view.list_indexes() == []
         assert list(client.find("declared_tag", "t1", missing_ok=True)) == []
 
@@ -90,7 +90,7 @@ async def test_a_view_of_the_asynchronous_client_has_only_its_own_indexes(shared
             await view.create_index("async", prefix="p/", fields=["a"])
         (index,) = await view.list_indexes()
         assert (index.prefix, index.state, list(index.failures)) == (b"p/", "FAILED", [b"p/bad"])
-        assert (await other.drop_index("async"), await view.drop_index("async")) == (False, True)
+        assert (await other.drop_index("async", wait=True), await view.drop_index("async", wait=True)) == (False, True)
 
 
 @pytest.mark.parametrize("direct", [True, False])

@@ -74,7 +74,7 @@ def test_each_interface_reads_a_number_as_the_index_does(client, shared_three, m
         assert [each["key"] for each in json.load(sent)["records"]] == ["offer/2"]
     run = runner_for([shared_three[1].grpc], monkeypatch, capsysbinary)
     assert run("query", wanted, "--prefix", "offer/", "--count", "-o", "plain").out == b"1\n"
-    client.drop_index("offers_by_price")
+    client.drop_index("offers_by_price", wait=True)
 
 
 @pytest.mark.parametrize("text", [r"^Jo\w+$", "(?i)^i", "(?i)İ", r"b\Z", r"\B\w", r"s\b", "(?i)^an", "b$"])

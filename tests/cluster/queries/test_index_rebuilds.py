@@ -26,7 +26,7 @@ def client(shared_one):
         connected.set("anew/1", '{"a": "x", "b": "y", "bad": {}}')
         connected.create_index("anew", prefix="anew/", fields=["a"], unique=True)
         yield connected
-        connected.drop_index("anew")
+        connected.drop_index("anew", wait=True)
 
 
 def index_of(client):
@@ -70,7 +70,7 @@ def test_the_command_reports_and_cancels_a_failed_rebuild(client, run):
 def test_earlier_rules_do_not_change_the_exit_code_of_doctor(client, run):
     client.create_index("a_first", prefix="anew/", fields=["a"], rules=1)
     findings = json.loads(run("doctor", "cluster", "-o", "json").out)["findings"]
-    client.drop_index("a_first")
+    client.drop_index("a_first", wait=True)
     (finding,) = [each for each in findings if "'a_first' has the rules" in each["message"]]
     assert finding["level"] == "ok"
     assert "index rebuild" in finding["advice"]
@@ -94,7 +94,7 @@ def test_health_doctor_and_the_console_show_a_failed_index_and_a_failed_successo
         assert "index 'anew', field 'bad'" in text
     assert browser.post("indexes/cancel", name="anew").status == 303
     assert index_of(client).successor is None
-    client.drop_index("a_failed")
+    client.drop_index("a_failed", wait=True)
 
 
 @pytest.mark.exhaustive

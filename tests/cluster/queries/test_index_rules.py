@@ -19,7 +19,7 @@ def client(shared_one):
     with Client(shared_one.grpc, timeout=60) as connected:
         yield connected
         connected.delete_range(prefix=PREFIX)
-        connected.drop_index("ruled")
+        connected.drop_index("ruled", wait=True)
 
 
 def found(client, *selection, index="ruled", **options):

@@ -38,7 +38,7 @@ def client(shared_one):
     with Client([shared_one.grpc], timeout=60) as connected:
         yield connected
         for each in connected.list_indexes():
-            connected.drop_index(each.name)
+            connected.drop_index(each.name, wait=True)
         connected.delete_range(whole_cluster=True)
 
 
@@ -153,7 +153,7 @@ def test_a_restore_keeps_the_filter_and_judges_records_by_it(client, users, run,
     client.delete_range(whole_cluster=True)
     client.rebuild_index("email", filter={})
     assert "another index email" in run("backup", "restore", backups).err
-    client.drop_index("email")
+    client.drop_index("email", wait=True)
     assert run("backup", "restore", backups).code == 0
     assert [each.filter for each in client.list_indexes()] == [OPEN_TEXT]
     assert (keys(users.find("email")), users.count()) == (["ann"], 3)

@@ -29,7 +29,7 @@ def client(shared_one):
     """A client for the keys under u/ and the index u, which end with the test."""
     with Client(shared_one.grpc, timeout=60) as client:
         yield client
-        client.drop_index("u")
+        client.drop_index("u", wait=True)
         client.delete_range(prefix="u/")
 
 
@@ -87,7 +87,7 @@ async def test_a_model_declares_a_unique_index(shared_one, client):
         client.create_index("u", prefix="u/", fields=["e"])
         with pytest.raises(ChangeRefused, match="needs unique"):
             await members.ensure_indexes()
-        client.drop_index("u")
+        client.drop_index("u", wait=True)
         assert [each.unique for each in await members.ensure_indexes()] == [True]
         await members.set("1", Member("x"))
         with pytest.raises(DuplicateValue) as caught:
@@ -138,7 +138,7 @@ def test_a_collection_writes_only_once_its_unique_index_is_ready(client):
     members = client.collection(Member, prefix="u/")
     (index,) = members.ensure_indexes()
     members.set("1", Member("x"))
-    client.drop_index(index.name)
+    client.drop_index(index.name, wait=True)
     client.set("u/2", value("x"))
     members.ensure_indexes(wait=False, check_records=False)
     for each in members, client.collection(Member, prefix="u/"):
@@ -201,11 +201,11 @@ def test_a_restore_brings_back_swapped_values_and_the_index(client, run, tmp_pat
         restore(client, destination, "u/1")
     assert values_in(client) == {"u/1": "y", "u/2": "x"}
     assert (restore(client, destination), values_in(client)) == ((0, []), {"u/1": "x", "u/2": "y"})
-    client.drop_index("u")
+    client.drop_index("u", wait=True)
     client.create_index("u", prefix="u/", fields=["e"])
     with pytest.raises(backup.RestoreRefused, match="another index u"):
         restore(client, destination)
-    client.drop_index("u")
+    client.drop_index("u", wait=True)
     restore(client, destination)
     with pytest.raises(DuplicateValue):
         client.set("u/3", value("x"))

@@ -83,4 +83,4 @@ def test_an_index_with_other_transitions_is_refused_until_it_is_rebuilt(client):
     assert "--field" in finding.advice
     assert len(sales.rebuild_indexes()) == 1
     sales.ensure_indexes()
-    client.drop_index(name)
+    client.drop_index(name, wait=True)

@@ -135,7 +135,7 @@ def test_a_restore_survives_a_killed_node(source, target, monkeypatch, step, vic
     """The cluster has been used before, so versions may be higher."""
     node = target.nodes[VICTIMS[victim]]
     with connect(target) as client:
-        client.drop_index("by_age")
+        client.drop_index("by_age", wait=True)
         client.admin.change_access(DeleteUser("root"), DeleteUser("shop"), DeleteRole("users"))
         plan = backup.plan_restore(client, source.backups, backup.RestoreOptions(overwrite=True))
         after_step(monkeypatch, step, node.kill)

@@ -304,7 +304,7 @@ def test_a_failed_index_leaves_its_buttons_in_view(page: Page, shop: Shop) -> No
     page.goto(shop.url("indexes"))
     expect(page.get_by_role("row", name="twins_by_name")).to_contain_text("does not keep values unique")
     hidden_px = page.locator("#live .scroll").evaluate("box => box.scrollWidth - box.clientWidth")
-    shop.client.drop_index("twins_by_name")
+    shop.client.drop_index("twins_by_name", wait=True)
     shop.client.delete_range(prefix="twin/")
     assert hidden_px == 0
 
@@ -608,7 +608,7 @@ def test_long_names_push_no_cell_off_the_screen(page: Page, shop: Shop) -> None:
         hidden_px = page.locator(".scroll").evaluate_all("all => all.map(box => box.scrollWidth - box.clientWidth)")
         assert set(hidden_px) == {0}, (path, size)
         check_looks(page)
-    shop.client.drop_index(name * 2)
+    shop.client.drop_index(name * 2, wait=True)
     admin.change_access(DeleteUser(name), DeleteRole(name))
 
 

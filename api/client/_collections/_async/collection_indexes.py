@@ -123,7 +123,7 @@ class AsyncCollectionIndexes:
         """Creates an index or waits for it. A listed one keeps its definition, which `check_definition` accepted."""
         name = index.definition.name
         found = listing.get(name)
-        fields = found.fields if found and found.state != "DROPPING" else index.requested_fields()
+        fields = found.fields if found else index.requested_fields()
         try:
             return await self._client.create_index(
                 name,
@@ -184,9 +184,7 @@ class AsyncCollectionIndexes:
         declared = {each.definition.name for each in self._indexes.values()}
         prefix = self._keys.indexed_prefix
         nearby = [each for each in existing if prefix.startswith(each.prefix) or each.prefix.startswith(prefix)]
-        return [
-            each for each in nearby if each.name not in declared and each.state != "DROPPING" and is_understood(each)
-        ]
+        return [each for each in nearby if each.name not in declared and is_understood(each)]
 
     async def list_now(self, timeout: Duration | None) -> None:
         recent = self._sender.recent_indexes

@@ -149,7 +149,7 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
         found = next((each for each in recent.indexes if each.name == name), None)
         if found is None and not is_known and await self._sampler(timeout).has_entries(name):
             recent.note_covered(name)
-        return found if found and found.state != "DROPPING" and is_understood(found) else None
+        return found if found and is_understood(found) else None
 
     async def check_lookup(self, index: DeclaredIndex, selection: Sequence[Any], timeout: Duration | None) -> None:
         """Raises InvalidRequest if the index misreads a record for this selection of its leading fields."""

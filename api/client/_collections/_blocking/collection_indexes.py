@@ -124,7 +124,7 @@ class CollectionIndexes:
         """Creates an index or waits for it. A listed one keeps its definition, which `check_definition` accepted."""
         name = index.definition.name
         found = listing.get(name)
-        fields = found.fields if found and found.state != "DROPPING" else index.requested_fields()
+        fields = found.fields if found else index.requested_fields()
         try:
             return self._client.create_index(
                 name,
@@ -185,9 +185,7 @@ class CollectionIndexes:
         declared = {each.definition.name for each in self._indexes.values()}
         prefix = self._keys.indexed_prefix
         nearby = [each for each in existing if prefix.startswith(each.prefix) or each.prefix.startswith(prefix)]
-        return [
-            each for each in nearby if each.name not in declared and each.state != "DROPPING" and is_understood(each)
-        ]
+        return [each for each in nearby if each.name not in declared and is_understood(each)]
 
     def list_now(self, timeout: Duration | None) -> None:
         recent = self._sender.recent_indexes

@@ -113,10 +113,12 @@ class DropIndexRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class DropIndexResponse(_message.Message):
-    __slots__ = ("existed",)
+    __slots__ = ("existed", "can_be_replaced")
     EXISTED_FIELD_NUMBER: _ClassVar[int]
+    CAN_BE_REPLACED_FIELD_NUMBER: _ClassVar[int]
     existed: bool
-    def __init__(self, existed: bool = ...) -> None: ...
+    can_be_replaced: bool
+    def __init__(self, existed: bool = ..., can_be_replaced: bool = ...) -> None: ...
 
 class RebuildIndexRequest(_message.Message):
     __slots__ = ("name", "prefix", "fields", "unique", "filter", "rules_max")
