@@ -17,7 +17,8 @@ from pathlib import Path
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.cluster.replication.outcome_sweeper import INTERVAL_S, needs_larger_limits
+from ringhold.node.cluster.replication.chores import ROUND_INTERVAL_S
+from ringhold.node.cluster.replication.sweeps import needs_larger_limits
 from ringhold.node.state.statemachine.dedupe import MINUTE_MS
 from ringhold.node.state.statemachine.encoding import Verdict
 from ringhold.node.state.statemachine.operations import OUTCOME_SWEEP, Command, encode_increment
@@ -27,7 +28,7 @@ from ringhold.node.state.storage.engine import Engine, WriteBatch
 from ringhold.node.state.storage.opening import ENGINES, open_engine
 
 ENTRY_INTERVAL_MS = 10
-SWEEP_INTERVAL_MS = round(INTERVAL_S * 1000)
+SWEEP_INTERVAL_MS = round(ROUND_INTERVAL_S * 1000)
 KEPT_MINUTES_MAX = 11
 INCREMENT = encode_increment(b"visits", 1)
 

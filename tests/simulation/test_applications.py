@@ -145,7 +145,7 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "transaction_not_undone": (seams.BRANCHES_REFUSED, lambda _: ()),
     "expired_early": (seams.EXPIRY_INDEX_ATTACH, expire_early),
     "queries_see_expired_records": (seams.GROUPS_READ_TIMES, lambda _: lambda self, groups: {}),
-    "expired_records_kept": (seams.RECORD_EXPIRY_TICK, lambda _: lambda *_: None),
+    "expired_records_kept": (seams.RECORD_EXPIRY_HAS_WORK, lambda _: lambda *_: False),
     "expiry_keeps_index_entries": (seams.RECORD_STATE_MACHINE_REMOVE_EXPIRED, keep_index_entries),
     "watch_skips_at_failover": (seams.POSITIONS_ACCEPT, skip_after_failover),
     "progress_passes_unsent_changes": (seams.TURNS_PROGRESS, exclude_no_watch),

@@ -16,7 +16,7 @@ from ringhold.api.errors import Compacted, Conflict, InvalidRequest, Reason, Rin
 from ringhold.api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.core.wire.access import operations_of
-from ringhold.node.cluster.replication import consistent_snapshot_sweeper
+from ringhold.node.cluster.replication import sweeps
 from ringhold.node.control.backups.leader import BackupLeader
 from ringhold.node.control.backups.pages import BackupPageReader
 from ringhold.node.state.statemachine import consistent_snapshots
@@ -269,7 +269,7 @@ async def test_invalid_requests_change_nothing():
 @virtual_time
 async def test_an_instant_counts_as_abandoned_while_nobody_renews_it(monkeypatch):
     """Once, although three nodes lead its partitions."""
-    monkeypatch.setattr(consistent_snapshot_sweeper, "ABANDONED_AFTER_S", 2)
+    monkeypatch.setattr(sweeps, "ABANDONED_AFTER_S", 2)
     async with cluster(3) as made:
         node = made.node(0)
 

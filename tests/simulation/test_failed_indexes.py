@@ -85,7 +85,7 @@ async def test_a_call_does_not_wait_for_a_long_build(monkeypatch):
 
 @pytest.fixture
 def removal_is_behind(monkeypatch):
-    monkeypatch.setattr(RecordExpiry, "tick", lambda *_: None)
+    monkeypatch.setattr(RecordExpiry, "has_work", lambda *_: False)
 
 
 async def store_expired(node, count, **fields):

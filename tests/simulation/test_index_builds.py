@@ -20,7 +20,7 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     INDEX_STATE_READY,
     INDEX_STATE_UNKNOWN,
 )
-from ringhold.node.cluster.replication.pacer import IDLE_AFTER_S
+from ringhold.node.cluster.replication.client_activity import IDLE_AFTER_S
 from ringhold.node.control.indexes import build_pace, builder
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
 from ringhold.node.server.methods import INDEXES, KV

@@ -11,7 +11,7 @@ from support.virtual_time import pass_time
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import CLUSTER_HEALTH_DEGRADED, CLUSTER_HEALTH_HEALTHY
 from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest
-from ringhold.node.cluster.replication.outcome_sweeper import OutcomeSweeper
+from ringhold.node.cluster.replication.chores import ChoreLoop
 from ringhold.node.cluster.replication.replication import TICK_INTERVAL_S
 from ringhold.node.state.statemachine import dedupe
 from ringhold.node.state.statemachine.records import RecordStateMachine
@@ -107,7 +107,7 @@ def test_an_idle_node_sweeps_at_every_tick_until_the_table_is_empty(monkeypatch)
         await increment(cluster, range(5, 150))
         (machine,) = cluster.machines
         for name, calls in (("tick", ticks), ("_propose", sweeps)):
-            monkeypatch.setattr(OutcomeSweeper, name, noting_times(getattr(OutcomeSweeper, name), calls, machine))
+            monkeypatch.setattr(ChoreLoop, name, noting_times(getattr(ChoreLoop, name), calls, machine))
 
         machine.clock.suspend(12 * 60)
         await pass_time(8)

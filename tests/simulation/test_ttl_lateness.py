@@ -13,7 +13,7 @@ from support.virtual_time import pass_time
 
 from ringhold.api.errors import KeyNotFound
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest, SetRequest
-from ringhold.node.cluster.replication.expiry import ROUND_INTERVAL_S
+from ringhold.node.cluster.replication.chores import ROUND_INTERVAL_S
 from ringhold.node.cluster.replication.log_clocks import CLOCKS_KEY
 from ringhold.node.state.raft.support import DRIFT_MAX
 from ringhold.node.state.storage.engine import WriteBatch

@@ -427,7 +427,7 @@ async def test_void_claims_are_collected_and_the_others_kept(monkeypatch):
 
 @virtual_time
 async def test_the_collector_slows_down_until_a_record_changes(monkeypatch):
-    monkeypatch.setattr(claim_collector, "IDLE_AFTER_S", 2)
+    monkeypatch.setattr(claim_collector, "UNCHANGED_AFTER_S", 2)
     async with cluster(1) as made:
         await built(node := made.node(0))
         await store(node, {b"k": "v"})

@@ -19,10 +19,10 @@ from ringhold.node.base.runtime.clock import LoopClock
 from ringhold.node.cluster.replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered
 from ringhold.node.cluster.replication.pacer import Job
 from ringhold.node.cluster.replication.replication import GroupsConfig, NodeProcess, Replication
+from ringhold.node.cluster.replication.throttle import Throttle
 from ringhold.node.cluster.snapshots.installer import SnapshotInstaller
 from ringhold.node.cluster.snapshots.progress import TransferLog
 from ringhold.node.cluster.snapshots.source import SnapshotSource
-from ringhold.node.cluster.snapshots.throttle import SnapshotThrottle
 from ringhold.node.state.datadir.disk_space import Reserve
 from ringhold.node.state.statemachine.contract import initial_state
 from ringhold.node.state.statemachine.topology import stage_initial_system_group
@@ -195,13 +195,13 @@ class GroupsCluster:
             warn=log,
             clock=self.clock,
             rng=Random(node_id),
-            throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pace=pace),
+            throttle=Throttle(clock=self.clock, bytes_per_s_max=0, pace=pace),
         )
         installer = SnapshotInstaller(
             replica_set=replication.replica_set,
             fetch=wire.fetch_snapshot,
             clock=self.clock,
-            throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pace=pace),
+            throttle=Throttle(clock=self.clock, bytes_per_s_max=0, pace=pace),
             log=TransferLog(log=log, warn=log, target=node_id, name_of=str),
             disk_reserve=Reserve(0),
             targets_of=lambda _: list(self.nodes),

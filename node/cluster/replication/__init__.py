@@ -3,6 +3,6 @@
 Start at write_loop.py, which explains how a write becomes durable. A command enters at proposals.py, and applier.py
 applies it. replication.py builds the parts. The rules of Raft itself are in state/raft/.
 
-The chores that a leader does for its own groups are here too: expiry.py removes expired records, and the modules
-`*_sweeper.py` other old rows. pacer.py slows all background work down while it delays clients.
+The chores that a leader does for its own groups are here too, with their loop in chores.py. So is what slows other
+background work down while it delays clients: pacer.py sets the rate, and throttle.py keeps to it.
 """

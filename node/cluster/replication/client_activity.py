@@ -1,24 +1,37 @@
-"""Knows whether any client is at work, on this node or on a peer. Only without one may a job use the whole machine.
+"""Tells all background work what clients are doing. Only in an *idle* cluster may a job use the whole machine.
 
-The steps of a job load every replica, so each heartbeat says whether its sender has clients. Calls are noticed by their
+A job loads every replica, so each heartbeat says whether its sender has clients. Calls are noticed by their
 counters, once in each round of heartbeats, which adds nothing to the path of a request. Pure.
 """
 
 from collections.abc import Callable
+from enum import Enum, auto
 from math import inf
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 
 from ...state.raft.support import HEARTBEAT_INTERVAL_S
-from .pacer import IDLE_AFTER_S, Pacer
+from .command_latency import CommandLatency
+
+IDLE_AFTER_S = 1.0
+"""How long a call or a write counts. Raising it slows a build that follows an import."""
 
 PEER_REPORT_S = 3 * HEARTBEAT_INTERVAL_S
 """How long a peer counts as having clients after it has said so. One late heartbeat must not end that."""
 
 
+class Load(Enum):
+    IDLE = auto()
+    """No client works with records, on this node or on a peer."""
+    CALLS = auto()
+    """Some do, but none writes to a partition that this node leads."""
+    WRITES = auto()
+    """Clients write to a partition that this node leads."""
+
+
 class ClientActivity:
-    def __init__(self, pacer: Pacer) -> None:
-        self._pacer = pacer
+    def __init__(self, command_latency: CommandLatency) -> None:
+        self._command_latency = command_latency
         self._has_had_calls: Callable[[], bool] = lambda: False
         self._called_at = -inf
         self._reported_at = -inf
@@ -31,12 +44,13 @@ class ClientActivity:
         """Whether clients have recently called this node, or written to a partition that it leads."""
         if self._has_had_calls():
             self._called_at = now
-        return now - self._called_at < IDLE_AFTER_S or not self._pacer.is_idle(now)
+        return now - max(self._called_at, self._command_latency.last_command_at) < IDLE_AFTER_S
 
     def receive(self, heartbeat: Heartbeat, now: float) -> None:
         if not heartbeat.has_no_clients:
             self._reported_at = now
 
-    def is_quiet(self, now: float) -> bool:
-        """Whether neither this node nor a peer has clients."""
-        return not self.has_clients(now) and now - self._reported_at >= PEER_REPORT_S
+    def load(self, now: float) -> Load:
+        if now - self._command_latency.last_command_at < IDLE_AFTER_S:
+            return Load.WRITES
+        return Load.CALLS if self.has_clients(now) or now - self._reported_at < PEER_REPORT_S else Load.IDLE

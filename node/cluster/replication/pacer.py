@@ -1,4 +1,4 @@
-"""Slows index builds, snapshot transfers, backups and scrubs down while they delay the commands of clients.
+"""Slows index builds, snapshot transfers, backups, scrubs and purges down while they delay clients' commands.
 
 Additive increase, multiplicative decrease, as in TCP's congestion control: the rate is halved if the p99 of commands is
 over twice the baseline or about a second, and grows otherwise. Pure. See docs/internals/network.md, "Background work".
@@ -27,24 +27,21 @@ FACTOR_MIN = 1 / 8
 GROWTH = 1 / 32
 """The increase with each adjustment. Raising it makes the rate exceed the right value for more of the time."""
 
-IDLE_GROWTH = 1 / 4
+UNMEASURED_GROWTH = 1 / 4
 """The increase with each adjustment while there are too few commands to measure."""
 
 HOLD_S = 5.0
 """How long the rate stays constant after it was halved, if there are too few commands to measure the effect."""
-
-IDLE_AFTER_S = 1.0
-"""A node is idle after this time without a client's command. Raising it slows a build that follows an import."""
 
 
 class Job(Enum):
     SNAPSHOT = auto()
     INDEX_BUILD = auto()
     BACKUP = auto()
-    SCRUB = auto()
+    MAINTENANCE = auto()
 
 
-INITIAL_FACTORS = {Job.SNAPSHOT: FACTOR_MIN, Job.INDEX_BUILD: 1 / 2, Job.BACKUP: 1.0, Job.SCRUB: 1.0}
+INITIAL_FACTORS = {Job.SNAPSHOT: FACTOR_MIN, Job.INDEX_BUILD: 1 / 2, Job.BACKUP: 1.0, Job.MAINTENANCE: 1.0}
 """The highest rate at which a job starts under load, because one second at too high a rate determines the p99 of a
 whole minute. The more a job writes, the more work it leaves to the engine, and the later its effect shows."""
 
@@ -55,12 +52,12 @@ class Pacer:
     def __init__(self, command_latency: CommandLatency, now: float) -> None:
         self._command_latency = command_latency
         self._factor = 1.0
-        self._stepped_at = now
+        self._adjusted_at = now
         self._halved_at = -inf
         self._worked_at = dict.fromkeys(Job, -inf)
 
     def observe_work(self, job: Job, now: float) -> float:
-        """Note that a job has taken a step. Returns the factor for the next one."""
+        """Note that a job has done a piece of work. Returns the factor for the next one."""
         factor = self.rate_factor(now)
         is_starting = now - self._worked_at[job] >= WORK_EFFECT_S
         if is_starting and self._command_latency.p99_s(now) is not None:
@@ -69,26 +66,22 @@ class Pacer:
         self._command_latency.observe_background_work(now)
         return self._factor
 
-    def is_idle(self, now: float) -> bool:
-        """Whether clients have stopped writing to the partitions that this node leads."""
-        return now - self._command_latency.last_command_at >= IDLE_AFTER_S
-
     def rate_factor(self, now: float) -> float:
         """The factor for the maximum rate, from FACTOR_MIN to 1. Adjusts it if it is time."""
-        steps = int((now - self._stepped_at) / ADJUST_INTERVAL_S)
-        if steps:
-            self._stepped_at += steps * ADJUST_INTERVAL_S
-            self._step(steps, now)
+        intervals = int((now - self._adjusted_at) / ADJUST_INTERVAL_S)
+        if intervals:
+            self._adjusted_at += intervals * ADJUST_INTERVAL_S
+            self._adjust(intervals, now)
         return self._factor
 
-    def _step(self, steps: int, now: float) -> None:
+    def _adjust(self, intervals: int, now: float) -> None:
         p99_s = self._command_latency.p99_s(now)
         if p99_s is not None and self._is_too_slow(p99_s, now):
             self._halve(now)
         elif p99_s is not None:
-            self._grow(steps * GROWTH)
+            self._grow(intervals * GROWTH)
         elif now - self._halved_at >= HOLD_S:
-            self._grow(steps * IDLE_GROWTH)
+            self._grow(intervals * UNMEASURED_GROWTH)
 
     def _grow(self, by: float) -> None:
         self._factor = min(1.0, self._factor + by)

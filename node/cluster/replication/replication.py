@@ -28,9 +28,9 @@ from ...state.raft.support import DiskRoom, Support
 from ...state.statemachine.cost import SLICE_WORK_MAX
 from ...state.storage.engine import Engine
 from .applier import Applier, ApplierConfig, EntryObserver
+from .chores import ChoreLoop
 from .client_activity import ClientActivity
 from .command_latency import CommandLatency
-from .consistent_snapshot_sweeper import ConsistentSnapshotSweeper
 from .disk_health import DiskHealth
 from .events import (
     ApplyingFailed,
@@ -46,7 +46,6 @@ from .events import (
 from .expiry import RecordExpiry
 from .groups import Groups
 from .heartbeats import Heartbeats
-from .history_sweeper import HistorySweeper
 from .inbox import RaftInbox
 from .leader_transfer import (
     CONGESTED_S,
@@ -62,7 +61,6 @@ from .liveness import Liveness
 from .log_clocks import LogClocks
 from .long_logs import LongLogs
 from .membership_change import MembershipChanges
-from .outcome_sweeper import OutcomeSweeper
 from .pacer import Pacer
 from .pending import (
     BACKLOG_BYTES_MIN,
@@ -71,6 +69,7 @@ from .pending import (
 )
 from .proposals import ProposalLimits, Proposals
 from .replicas import ReplicaSet
+from .sweeps import BackupSweeps, HistorySweeps, OutcomeSweeps
 from .usage_counters import UsageCounters
 from .write_loop import RaftTransport, WriteLoop
 
@@ -187,7 +186,7 @@ class Replication:
         self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())
         self.pacer = Pacer(self.command_latency, clock.now())
-        self.client_activity = ClientActivity(self.pacer)
+        self.client_activity = ClientActivity(self.command_latency)
         self.admission = make_admission(config, self.command_latency)
         self.transfers = transfers = LeaderTransfers(self._node_id, support)
         self.write_loop = write_loop = WriteLoop(
@@ -225,10 +224,6 @@ class Replication:
             write_loop=write_loop,
             limits=ProposalLimits(config.value_bytes_max, config.preparing_work_max, config.pending_bytes_max),
         )
-        self.snapshot_sweeper = ConsistentSnapshotSweeper(
-            replica_set=replica_set, proposals=self.proposals, support=support
-        )
-        self.history_sweeper = HistorySweeper(replica_set=replica_set, proposals=self.proposals)
         self.log_clocks = LogClocks(replica_set=replica_set, support=support, write_loop=write_loop)
         heartbeats = Heartbeats(support, self._replicas.values)
         self.inbox = RaftInbox(
@@ -256,10 +251,17 @@ class Replication:
         self.membership_changes = MembershipChanges(
             replicas=self._replicas, transfers=transfers, write_loop=write_loop, clock=clock
         )
-        self._expiry = RecordExpiry(
-            engine=engine, replica_set=replica_set, proposals=self.proposals, client_activity=self.client_activity
+        self.backup_sweeps = BackupSweeps(replica_set=replica_set, support=support)
+        self.history_sweeps = HistorySweeps()
+        chores = (
+            RecordExpiry(replica_set=replica_set, client_activity=self.client_activity),
+            self.backup_sweeps,
+            self.history_sweeps,
+            OutcomeSweeps(engine=engine, publish=publish),
         )
-        self._outcome_sweeper = OutcomeSweeper(replica_set=replica_set, proposals=self.proposals, publish=publish)
+        self._chores = ChoreLoop(
+            chores=chores, replica_set=replica_set, proposals=self.proposals, admission=self.admission
+        )
 
     def _make_replica(self, group: int, found: RecoveredReplica, may_vote_from: float) -> Replica[PendingCommand]:
         return Replica(
@@ -340,11 +342,8 @@ class Replication:
             self._tick_stuck_sync(now)
             self.write_loop.measure_backlog()
             self.write_loop.schedule_deferred()
-            self._expiry.tick(now, self.admission.pending_commands)
+            self._chores.tick(now)
             self.log_clocks.tick(now)
-            self.snapshot_sweeper.tick(now)
-            self.history_sweeper.tick(now, self.admission.pending_commands)
-            self._outcome_sweeper.tick(now, self.admission.pending_commands)
             self._tick_transactions(now)
             self._tick_congestion(now - due_at, now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
@@ -389,9 +388,7 @@ class Replication:
     async def _wait_for_tick(self) -> float:
         """Wait for the next tick, and return the time at which it was due. A steady node leaves out two of three."""
         now = self._clock.now()
-        pause_s = aligned_pause_s(now, QUIET_S_MIN)
-        if self._expiry.round_at is not None:
-            pause_s = min(pause_s, self._expiry.round_at - now + TIMER_SLACK_S)
+        pause_s = min(aligned_pause_s(now, QUIET_S_MIN), self._chores.needs_tick_at - now + TIMER_SLACK_S)
         if pause_s > TICK_INTERVAL_S and self._is_steady(now):
             due_at = now + pause_s
             needs_ticks = self.write_loop.needs_ticks
@@ -417,9 +414,6 @@ class Replication:
             and not self.admission.has_old_commands(now)
             and not self._support.has_write_queue
             and not self.proposals.lock_queues.by_group
-            and not self.snapshot_sweeper.is_sweeping
-            and not self._outcome_sweeper.has_backlog
-            and not self.history_sweeper.has_backlog
             and self._look_at_logs_at > -inf  # no log waits to be compacted
             and not self.transfers.refuses_leadership
             and all(replica.is_steady(now) for replica in self._replicas.values())

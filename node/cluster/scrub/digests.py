@@ -9,7 +9,6 @@ index. A peer does the same, and answers with its digest at an index at least as
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import partial
 
 from xxhash import xxh3_64_intdigest
 
@@ -22,12 +21,10 @@ from ...state.statemachine.contract import StateMachine
 from ...state.storage.checksums import HEADER_BYTES
 from ...state.storage.engine import Engine, Row
 from ...state.storage.keyspace import Bounds, Kind, kind_range
-from ..replication.pacer import Job
 from ..replication.replication import Replication
-from ..snapshots.throttle import SnapshotThrottle
+from ..replication.throttle import MAINTENANCE_SHARE, Throttle, maintenance_throttle
 from .group_checks import PORTION_BYTES_MAX, PORTION_ROWS_MAX
 from .node_checks import checksum_problem
-from .steps import LOOP_SHARE
 
 RANGE_ROWS = 8_192
 RANGE_BYTES = 4 * MIB
@@ -146,14 +143,12 @@ class LocalDigests:
         self._engine = replication.replica_set.engine
         self._write_loop = replication.write_loop
         self._observers = replication.entry_observers
-        self._pacer = replication.pacer
         self._clock = clock
         self._lag_s_max = LAG_S_MAX * timeout_factor
-        throttle = partial(SnapshotThrottle, clock=clock, bytes_per_s_max=0, loop_share=LOOP_SHARE)
-        self._requested_throttle = throttle(pace=partial(self._pacer.observe_work, Job.SCRUB))
+        self._requested_throttle = maintenance_throttle(clock, replication.pacer, replication.client_activity)
         # The pacer compares the latency of commands with that while no job runs. Background scrubs run most of the
-        # time, so they are not its jobs, and get a fixed quarter of LOOP_SHARE instead.
-        self._background_throttle = throttle(pace=lambda _: 1 / 4)
+        # time, so they are not its jobs, and get a fixed quarter of the share instead.
+        self._background_throttle = Throttle(clock=clock, loop_share=MAINTENANCE_SHARE / 4)
         self._requests = 0
         self.withheld: set[int] = set()
         """The groups whose replica may be about to be rebuilt, so that no peer must rely on it."""
@@ -183,11 +178,7 @@ class LocalDigests:
         while digest.bounds != bounds and digest.fullness < 2:  # up to twice the size of a scrub's range
             began_at = self._clock.now()
             digest.read_slice(bounds.end)
-            now = self._clock.now()
-            if is_requested and self._pacer.is_idle(now):
-                await self._clock.sleep(0)
-            else:
-                await throttle.spend(0, now - began_at)
+            await throttle.spend(0, self._clock.now() - began_at)
         digest.seal()
 
     async def wait_for(self, digest: ReplicaDigest, index_min: int) -> int:

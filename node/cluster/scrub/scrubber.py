@@ -18,7 +18,6 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.core.language.slicing import Sliced
 from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
 
-from ...base.runtime.clock import Clock
 from ...context import NodeContext
 from ...state.own_records.saved_usage import USAGE_COUNTER_PREFIX
 from ...state.storage import keyspace
@@ -27,17 +26,16 @@ from ...state.storage.engine import Engine, WriteBatch
 from ...state.storage.keyspace import SWEEP_KEY, state_key
 from ...state.storage.replica_records import GONE, HEALTHY
 from ..replication.log_clocks import CLOCKS_KEY
-from ..replication.pacer import Job
 from ..replication.replicas import ReplicaSet
 from ..replication.replication import Replication
+from ..replication.throttle import Throttle, maintenance_throttle
 from ..replication.write_loop import WriteLoop
-from ..snapshots.throttle import SnapshotThrottle
 from .comparison import GroupComparison, ReplicaComparison
 from .differences import difference_text
 from .group_checks import check_group, portion_rows
 from .node_checks import check_log_and_vote, check_node_records, is_damaged
 from .progress import SCRUB_KEY, Damage, FailedComparisons, ScrubPass, ScrubRecord, Stage
-from .steps import LOOP_SHARE, CheckContext, DamagedPart, ScrubFinding, ScrubStep
+from .steps import CheckContext, DamagedPart, ScrubFinding, ScrubStep
 from .sweep import Sweep
 
 FIRST_PASS_DELAY_S = 60.0
@@ -101,26 +99,6 @@ class ClaimChecks(Protocol):
 
     def compare(self, group: int, rest: keyspace.Bounds | None) -> AsyncGenerator[ScrubStep]:
         """Compare the unique entries of a replica with their claims, and correct these. Raises RingholdError."""
-
-
-class ScrubThrottle:
-    """Limits the read rate of a scrub. 0 means unlimited, but other tasks still get a turn after each slice."""
-
-    def __init__(self, clock: Clock, bytes_per_s: int) -> None:
-        self._clock = clock
-        self._bytes_per_s = bytes_per_s
-        self._due = clock.now()
-
-    async def spend(self, step: ScrubStep, haste: int, worked_s: float) -> None:
-        """Wait until the next slice may be read, at `haste` times the rate."""
-        if not self._bytes_per_s:
-            await asyncio.sleep(0)
-            return
-        now = self._clock.now()
-        size = step.bytes + step.records * RECORD_OVERHEAD_BYTES
-        size = max(size, int(min(worked_s, WORKED_S_MAX) * BYTES_PER_WORKED_S))
-        self._due = max(self._due, now) + size / (haste * self._bytes_per_s)
-        await self._clock.sleep(self._due - now)
 
 
 class LiveSweep:
@@ -219,9 +197,7 @@ class Scrubber:
         self._engine = context.engine
         self._replica_set = replication.replica_set
         self._latency = replication.command_latency
-        self._pacer = replication.pacer
-        pace = partial(self._pacer.observe_work, Job.SCRUB)
-        self._loop_throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=0, pace=pace, loop_share=LOOP_SHARE)
+        self._requested_throttle = maintenance_throttle(context.clock, replication.pacer, replication.client_activity)
         live_sweep = partial(
             LiveSweep, engine=context.engine, replica_set=replication.replica_set, write_loop=replication.write_loop
         )
@@ -371,7 +347,7 @@ class Scrubber:
 
     async def _steps(self, scrub_pass: ScrubPass, bytes_per_s: int) -> AsyncGenerator[None]:
         """One scrub, from its position on. Each step is a slice. The node's own few records are always read."""
-        throttle = ScrubThrottle(self._clock, bytes_per_s)
+        read_rate = Throttle(clock=self._clock, bytes_per_s_max=bytes_per_s, burst_s=0.0)
         started_at = self._clock.now() - scrub_pass.seconds
         groups = sorted(group for group in self._replica_set.records if group >= scrub_pass.position.group)
         for group in (None, *groups):
@@ -388,21 +364,22 @@ class Scrubber:
                     scrub_pass.seconds = self._clock.now() - started_at
                     self.bytes_read += step.bytes
                     yield
-                    await self._pause(scrub_pass, throttle, step, worked_s)
+                    await self._pause(scrub_pass, read_rate, step, worked_s)
                     resumed_at = self._clock.now()
             scrub_pass.groups_done += group is not None
         scrub_pass.seconds = self._clock.now() - started_at
         await self._end(scrub_pass)
         yield
 
-    async def _pause(self, scrub_pass: ScrubPass, throttle: ScrubThrottle, step: ScrubStep, worked_s: float) -> None:
+    async def _pause(self, scrub_pass: ScrubPass, read_rate: Throttle, step: ScrubStep, worked_s: float) -> None:
+        size = step.bytes + step.records * RECORD_OVERHEAD_BYTES
         if scrub_pass is self._background:
             days = max(0, int(scrub_pass.seconds / DAY_S))
-            await throttle.spend(step, HASTE_BY_DAY[min(days, len(HASTE_BY_DAY) - 1)], worked_s)
-            return
-        if worked_s and not self._pacer.is_idle(self._clock.now()):
-            await self._loop_throttle.spend(step.bytes, worked_s)
-        await throttle.spend(step, haste=1, worked_s=0.0)
+            size = max(size, int(min(worked_s, WORKED_S_MAX) * BYTES_PER_WORKED_S))
+            size //= HASTE_BY_DAY[min(days, len(HASTE_BY_DAY) - 1)]
+        elif worked_s:
+            await self._requested_throttle.spend(0, worked_s)
+        await read_rate.spend(size, 0.0)
 
     async def _checks_of(self, scrub_pass: ScrubPass, group: int | None, rows_max: int) -> AsyncGenerator[ScrubStep]:
         """The slices of one group: first its own rows, and then its unique entries against their claims."""

@@ -17,9 +17,6 @@ from ...state.storage.keyspace import Bounds
 
 KEY_BYTES_SHOWN_MAX = 64
 
-LOOP_SHARE = 1 / 3
-"""The most of the event loop's time that a requested scrub takes while clients write."""
-
 Content = TypeVar("Content")
 OpenView: TypeAlias = Callable[[], EngineView]
 Now: TypeAlias = Callable[[], float]

@@ -22,13 +22,13 @@ from ...state.storage.tables import TableFailed
 from ..peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
 from ..replication.replica_sizes import size_on, temporary_disk_bytes
 from ..replication.replicas import ReplicaSet
+from ..replication.throttle import Throttle
 from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, SnapshotNeed, TransferObstacle
 from .progress import TransferLog, describe_transfer
 from .source import TRANSFER_KEEP_S
 from .table_receiver import SYNC_S_MAX, TableReceiver
-from .throttle import SnapshotThrottle
 
 INSTALLS_MAX = 2
 """Installations that run at the same time on a node. Other groups wait, except in `run_repairs`."""
@@ -92,7 +92,7 @@ class SnapshotInstaller:
         replica_set: ReplicaSet,
         fetch: FetchSnapshot,
         clock: Clock,
-        throttle: SnapshotThrottle,
+        throttle: Throttle,
         log: TransferLog,
         disk_reserve: Reserve,
         targets_of: Callable[[int], Sequence[str]],

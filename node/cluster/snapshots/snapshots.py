@@ -7,10 +7,10 @@ from functools import partial
 from ...context import NodeContext
 from ..replication.pacer import Job
 from ..replication.replication import Replication
+from ..replication.throttle import Throttle
 from .installer import INSTALLS_MAX, FetchSnapshot, SnapshotInstaller
 from .progress import TransferLog
 from .source import SnapshotSource
-from .throttle import SnapshotThrottle
 
 
 class Snapshots:
@@ -22,7 +22,7 @@ class Snapshots:
         self._topology_store = context.topology_store
         self._installer_tasks: list[asyncio.Task[None]] = []
         pace = partial(replication.pacer.observe_work, Job.SNAPSHOT)
-        sending, receiving = (SnapshotThrottle(clock=clock, bytes_per_s_max=rate, pace=pace) for _ in range(2))
+        sending, receiving = (Throttle(clock=clock, bytes_per_s_max=rate, pace=pace) for _ in range(2))
         self.source = SnapshotSource(
             replication=replication,
             clock=clock,

@@ -18,6 +18,7 @@ from ...state.storage.checksums import Damaged
 from ...state.storage.engine import WriteBatch
 from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ..replication.replication import Replication
+from ..replication.throttle import Throttle
 from . import table_walk
 from .brake import Brake
 from .live_transfer import LiveTransfer
@@ -25,7 +26,6 @@ from .precedence import Precedence
 from .race import Race
 from .table_receiver import SYNC_S_MAX
 from .table_walk import TableWalk
-from .throttle import SnapshotThrottle
 
 STREAMS_MAX = 4
 """Snapshots that a node begins to send at the same time. As many more can be outrun, or wait to be resumed."""
@@ -76,7 +76,7 @@ class SnapshotSource:
         replication: Replication,
         clock: Clock,
         rng: random.Random,
-        throttle: SnapshotThrottle,
+        throttle: Throttle,
         changed_bytes_max: int,
         warn: EventLog,
     ) -> None:

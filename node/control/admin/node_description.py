@@ -128,7 +128,7 @@ def describe_node(
         failed_indexes=sorted({each.name for each in failed if not each.is_successor}),
         failed_rebuilds=sorted({each.name for each in failed if each.is_successor}),
         unfinished_restores=find_unfinished_restores(led, replication.replica_set.engine),
-        abandoned_instants=replication.snapshot_sweeper.abandoned(set(led)),
+        abandoned_instants=replication.backup_sweeps.abandoned(set(led)),
         transactions=count_transactions(replication, led, settings.timeout_factor),
     )
 

@@ -13,7 +13,7 @@ from ringhold.ring.topology import group_of_partition
 from ...cluster.replication.pacer import Job, Pacer
 from ...cluster.replication.pending import only_copy_damaged
 from ...cluster.replication.replicas import ReplicaSet
-from ...cluster.snapshots.throttle import SnapshotThrottle
+from ...cluster.replication.throttle import Throttle
 from ...context import NodeContext
 from ...state.statemachine.consistent_snapshots import ReadStep
 from ...state.statemachine.records import RecordStateMachine
@@ -38,10 +38,10 @@ class BackupPageReader:
         self._clock = context.clock
         self._replica_set = replica_set
         rate = context.settings.snapshot_bytes_per_s_max
-        throttle = partial(SnapshotThrottle, clock=context.clock, loop_share=LOOP_SHARE)
+        throttle = partial(Throttle, clock=context.clock, loop_share=LOOP_SHARE)
         self._throttle = throttle(bytes_per_s_max=rate, pace=partial(pacer.observe_work, Job.BACKUP))
         # A journal has only what was just written, at a far higher cost. Reading it more slowly would only add lag.
-        self._journal_throttle = throttle(bytes_per_s_max=0, pace=lambda _: 1.0)
+        self._journal_throttle = throttle()
         self._readers = 0
 
     async def serve(self, sent: Request) -> Reply:

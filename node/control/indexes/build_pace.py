@@ -10,6 +10,7 @@ from math import ceil
 
 from ringhold.core.wire.batch_sizes import RECOVERY_GROWTH, SHRINKING
 
+from ...cluster.replication.client_activity import Load
 from ...cluster.replication.pacer import Job
 from ...cluster.replication.replication import Replication
 from ...context import NodeContext
@@ -26,7 +27,7 @@ SMALL_STEP_RECORDS_MAX = 64
 PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
 
 CLAIMING_S_MAX = 3.0
-"""How long a build may wait for locks and other partitions, before the other builds get their turn."""
+"""How long a build may wait for locks and other partitions, before the other builds go on."""
 CLAIMING_ROUND_TRIPS = 5
 """Preparing and finishing the claims take two each, through other leaders, and the decision takes one."""
 
@@ -46,20 +47,18 @@ class BuildPace:
         self.schedule = BuildSchedule()
 
     @property
-    def _is_quiet(self) -> bool:
-        return self._clients.is_quiet(self._context.clock.now())
+    def _load(self) -> Load:
+        return self._clients.load(self._context.clock.now())
 
     @property
     def steps_at_once(self) -> int:
-        return PARTITIONS_MAX if self._is_quiet else self.schedule.partitions
+        return PARTITIONS_MAX if self._load is Load.IDLE else self.schedule.partitions
 
     @property
     def records_max(self) -> int:
         """The records or the claims in one command."""
-        if self._is_quiet:
-            return STEP_RECORDS_MAX
-        is_idle = self._pacer.is_idle(self._context.clock.now())
-        return min(STEP_RECORDS_MAX, PACED_STEP_RECORDS_MAX if is_idle else SMALL_STEP_RECORDS_MAX)
+        by_load = {Load.IDLE: STEP_RECORDS_MAX, Load.CALLS: PACED_STEP_RECORDS_MAX, Load.WRITES: SMALL_STEP_RECORDS_MAX}
+        return min(STEP_RECORDS_MAX, by_load[self._load])
 
     @property
     def transaction_records_max(self) -> int:
@@ -82,12 +81,12 @@ class BuildPace:
 
     async def rest(self, *, steps: int, began: float) -> None:
         """Pause after a round."""
-        now = self._context.clock.now()
+        now, load = self._context.clock.now(), self._load
         factor = self._pacer.observe_work(Job.INDEX_BUILD, now)
-        if self._pacer.is_idle(now):
+        if load is not Load.WRITES:
             factor = 1.0
         pause_s = self.schedule.end_round(steps=steps, took_s=now - began, factor=factor)
-        if self._is_quiet:
+        if load is Load.IDLE:
             pause_s = 0.0
         # Slow steps always reach the limit, so a fixed one would disable the pacer on slow nodes.
         await self._context.clock.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX / factor))

@@ -33,12 +33,12 @@ VOID_SHARE_MIN = 0.25
 REST_S, REST_S_PER_CLAIM = 0.25, 0.05
 """The pause after any other page. Lowering them finds scattered void claims sooner, and costs an idle node more."""
 
-IDLE_AFTER_S = 60.0
-IDLE_REST_FACTOR = 10
+UNCHANGED_AFTER_S = 60.0
+UNCHANGED_REST_FACTOR = 10
 """If no local record has changed and no claim was removed for this long, pauses are longer by this factor. Pages
 must continue, because a record on another node can make a claim void."""
 
-STEP_S_MAX = 3.0
+PAGE_S_MAX = 3.0
 
 
 class ClaimCollector:
@@ -69,19 +69,19 @@ class ClaimCollector:
         return groups.is_leader(group) and groups.state_machine(group).state.claims > 0
 
     async def _run(self) -> None:
-        """One round, in which each index has a turn in each group, so that a large one hides no garbage of others."""
+        """One round, which visits each index in each group, so that a large one hides no garbage of others."""
         visited = set()
         for group in self._router.groups.led_groups:
             start, end = kind_range(Kind.CLAIM, group)
             while self._has_claims(group) and (rows := self._context.engine.scan(start, end, limit=1)):
                 name, terminator, _ = rows[0][0][PREFIX_BYTES:].partition(END)
                 visited.add(index_start := rows[0][0][:PREFIX_BYTES] + name + terminator)
-                await self._take_turn(group, index_start)
+                await self._visit_index(group, index_start)
                 start = keys_with_prefix(index_start).end
         self._positions = {start: position for start, position in self._positions.items() if start in visited}
         self._is_running = False
 
-    async def _take_turn(self, group: int, index_start: bytes) -> None:
+    async def _visit_index(self, group: int, index_start: bytes) -> None:
         """Go on in one index for as long as many claims are void, at most to its end. Then rest."""
         clock, end, valid = self._context.clock, keys_with_prefix(index_start).end, 0
         while self._has_claims(group):
@@ -103,9 +103,9 @@ class ClaimCollector:
                 break
             # The more of the page was void, the shorter the pause.
             await clock.sleep((clock.now() - began) * valid / void)
-        for _ in range(IDLE_REST_FACTOR):
+        for _ in range(UNCHANGED_REST_FACTOR):
             await clock.sleep(REST_S + REST_S_PER_CLAIM * valid)
-            if self._observe_idle_s() < IDLE_AFTER_S:
+            if self._observe_unchanged_s() < UNCHANGED_AFTER_S:
                 break
 
     async def collect_page(self, group: int, start: bytes) -> bytes | None:
@@ -122,7 +122,7 @@ class ClaimCollector:
         await self._collect(group, name, rows)
         return rows[-1][0] + b"\x00"
 
-    def _observe_idle_s(self) -> float:
+    def _observe_unchanged_s(self) -> float:
         """The seconds since a call of this method last saw a change of records or claims."""
         now = self._context.clock.now()
         contents = [(each.state.revision, each.state.claims) for each in self._replica_set.state_machines.values()]
@@ -162,4 +162,4 @@ class ClaimCollector:
         return found
 
     def _deadline(self) -> float:
-        return self._context.clock.now() + STEP_S_MAX * self._context.settings.timeout_factor
+        return self._context.clock.now() + PAGE_S_MAX * self._context.settings.timeout_factor

@@ -26,13 +26,13 @@ from ...state.statemachine.journals import start_of
 from ...state.statemachine.operations import encode_purge
 from ...state.statemachine.records import RecordStateMachine
 from ...state.storage.keyspace import Kind, kind_range
-from ..indexes.claim_collector import STEP_S_MAX, ClaimCollector
+from ..indexes.claim_collector import PAGE_S_MAX, ClaimCollector
 from .jobs import Job
 
 WATCHERS_GRACE_S = 3.0
 """The time in which a connected watcher reads the changes that are about to be dropped, and gets a later token."""
 
-CLAIMS_GRACE_S = 2 * STEP_S_MAX
+CLAIMS_GRACE_S = 2 * PAGE_S_MAX
 """A collector or a scrub that has just read a dead entry may log it within this time, before its deadlines end."""
 
 PAGE_BYTES_MAX = 256 * KIB

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import NamedTuple
 
 from ringhold.api.errors import RingholdError
@@ -12,11 +13,12 @@ from ringhold.ring.topology import Topology, group_of_partition
 
 from ...cluster.replication.pending import LeadershipLost, NotLeader
 from ...cluster.replication.replication import Replication
+from ...cluster.replication.throttle import maintenance_throttle
 from ...context import NodeContext
 from ...requests.watch.positions import Positions
 from ...state.storage.checksums import Damaged
 from ..indexes.claim_collector import ClaimCollector
-from .jobs import Abandoned, Job, Obstacle, Pace
+from .jobs import Abandoned, Job, Obstacle
 from .node_tasks import NodeTasks
 from .partition_tasks import PartitionTasks
 from .position import ID_BYTES, LEADER_TASKS, STAGES
@@ -57,7 +59,9 @@ class PurgeWorker:
         self._node_tasks = node_tasks
         self._watchers = watchers
         self._check_ready = check_ready
-        self._pace = Pace(context.clock, replication.pacer)
+        # The engine's thread does much of the work, so even a long piece counts in full.
+        self._throttle = maintenance_throttle(context.clock, replication.pacer, replication.client_activity, inf)
+        self._working = asyncio.Lock()
         self._jobs: dict[JobName, Job] = {}
 
     async def serve(self, sent: Request) -> Reply:
@@ -105,7 +109,7 @@ class PurgeWorker:
     def _job_for(self, request: PurgeRequest, partition: int | None) -> Job:
         name = JobName(request.id, request.stage, partition)
         if name not in self._jobs:
-            self._jobs[name] = job = Job(self._pace)
+            self._jobs[name] = job = Job(clock=self._context.clock, throttle=self._throttle, working=self._working)
             work = partial(self._work, request, partition, job)
             self._context.supervisor.spawn_request("purge", self._run(name, job, work), partial(fail, job))
         self._jobs[name].asked_at = self._context.clock.now()

@@ -12,7 +12,7 @@ one names *another* user, a user's outcome gets a private key. An attempt withou
 key is free, and after that no attempt gets a private key. So none is applied under both.
 
 Each log entry evicts a few more expired records than it adds. That keeps up with steady writes, but leaves the records
-of a burst behind. So the leader also proposes *sweeps* (replication/outcome_sweeper.py), which evict more. The first
+of a burst behind. So the leader also proposes *sweeps* (replication/sweeps.py), which evict more. The first
 sweep also raises the limits of the table: a command must do that, so that all replicas do it at the same entry.
 """
 

@@ -13,8 +13,8 @@ feature level 9, has the defaults, and its changes have no time. From level 10 o
 which does the same, and also lets the history make room for a large entry.
 
 No entry deletes much more than it adds, however large the history is. A limit falls by one *step* with each
-LIMIT_HISTORY, and so do the rows of a history that was dropped. The leader proposes as many of them as that takes
-(replication/history_sweeper.py).
+LIMIT_HISTORY, and so do the rows of a history that was dropped. The leader proposes as many of these *sweeps* as
+that takes (replication/sweeps.py).
 """
 
 from collections.abc import Iterator, Sequence
@@ -213,7 +213,7 @@ class History:
             self._known_time = compacted, oldest[_STORED_TIME]
         return min(int.from_bytes(self._known_time[1], "big"), state.log_time_ms)
 
-    def needs_step(self, terms: Terms, log_time_ms: int) -> bool:
+    def needs_sweep(self, terms: Terms, log_time_ms: int) -> bool:
         """Whether a LIMIT_HISTORY that is not for a watcher would change anything but the epoch."""
         state = self._state
         if state.history_dropped_changes:

@@ -16,8 +16,8 @@ pytestmark = pytest.mark.long
 
 IMPATIENT_NODE = """
 import runpy, sys
-from ringhold.node.cluster.replication import consistent_snapshot_sweeper
-consistent_snapshot_sweeper.ABANDONED_AFTER_S = 0.5
+from ringhold.node.cluster.replication import sweeps
+sweeps.ABANDONED_AFTER_S = 0.5
 del sys.argv[:3]  # up to `python -m`
 runpy.run_module("ringhold", run_name="__main__")
 """

@@ -18,7 +18,7 @@ from ringhold.core.language.documents import json_texts
 from ringhold.core.wire import commands
 from ringhold.node.base.runtime import slices
 from ringhold.node.cluster.peers import links
-from ringhold.node.cluster.replication import expiry, lock_queues, outcome_sweeper
+from ringhold.node.cluster.replication import expiry, lock_queues, sweeps
 from ringhold.node.cluster.replication.applier import ApplierConfig
 from ringhold.node.cluster.snapshots import brake, changed_keys, installer, table_walk
 from ringhold.node.cluster.snapshots import live_transfer as live_copy
@@ -215,7 +215,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("MUTATIONS_PER_COMMAND_MAX", 2, commands, batches, key_pages, restoring, expiry),
             *constants("ORDERED_COMMANDS_MAX", 2, ordered_commands),
             *constants("COMMANDS_PER_REQUEST_MAX", 2, router),
-            *constants("ENLARGE_FROM_RATIO", 0, outcome_sweeper),
+            *constants("ENLARGE_FROM_RATIO", 0, sweeps),
         ],
     ),
     "patch_budget": Limit(

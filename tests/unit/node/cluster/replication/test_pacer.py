@@ -1,5 +1,7 @@
 """Background jobs slow down while commands are slow, but they always finish."""
 
+from math import inf
+
 import pytest
 from support.groups_cluster import groups_cluster
 from support.rows import set_of
@@ -7,14 +9,17 @@ from support.single_node_groups import propose
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.replication.client_activity import ClientActivity
 from ringhold.node.cluster.replication.command_latency import SAMPLES_MIN, WORK_EFFECT_S, CommandLatency
 from ringhold.node.cluster.replication.pacer import FACTOR_MIN, GOOD_P99_S, GROWTH, Job, Pacer
-from ringhold.node.cluster.snapshots.throttle import (
+from ringhold.node.cluster.replication.throttle import (
     BURST_S,
     BYTES_PER_S_MIN,
-    CHUNK_WORK_S_MAX,
     LOOP_SHARE_MAX,
-    SnapshotThrottle,
+    PAUSE_S_MAX,
+    WORK_S_MAX,
+    Throttle,
+    maintenance_throttle,
 )
 from ringhold.node.control.indexes.build_schedule import BuildSchedule
 
@@ -209,9 +214,9 @@ async def test_transfers_finish_even_if_commands_stay_slow() -> None:
         (64_000_000, 0.0, 100 * 64_000 / (64_000_000 * FACTOR_MIN) - BURST_S),
         (2 * BYTES_PER_S_MIN, 0.0, 6.4e6 / BYTES_PER_S_MIN),  # the pacer keeps to the minimum
         (500_000, 0.0, 6.4e6 / 500_000),  # a limit below the minimum is not lowered
-        (0, 5.0, 100 * CHUNK_WORK_S_MAX / LOOP_SHARE_MAX / FACTOR_MIN),  # the machine was suspended
+        (0, 5.0, 100 * WORK_S_MAX / LOOP_SHARE_MAX / FACTOR_MIN),  # the machine was suspended
     ):
-        throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=bytes_per_s_max, pace=lambda _: FACTOR_MIN)
+        throttle = Throttle(clock=clock, bytes_per_s_max=bytes_per_s_max, pace=lambda _: FACTOR_MIN)
         started_at = clock.now()
         for _ in range(100):
             await throttle.spend(64_000, worked_s)
@@ -230,3 +235,19 @@ async def test_a_leader_measures_the_latency_of_its_commands() -> None:
         await pass_time(2.0)
         assert (nodes["n1"].replication.command_latency.p99_s(LoopClock().now()) or 0) > 0
         assert (nodes["n1"].replication.command_latency.baseline_p99_s or 0) > 0
+
+
+@pytest.mark.parametrize(
+    ("has_calls", "has_writes", "worked_s", "pause_s"),
+    [(False, False, 1.0, 0.0), (True, False, 1.0, 0.0), (True, True, 1.0, 2.0), (False, True, 100.0, PAUSE_S_MAX)],
+)
+@virtual_time
+async def test_maintenance_gives_way_only_to_writes(has_calls, has_writes, worked_s, pause_s) -> None:
+    clock = LoopClock()
+    began_at = clock.now()
+    clients = ClientActivity(latency := CommandLatency(began_at))
+    clients.watch(lambda: has_calls)
+    if has_writes:
+        latency.observe(0.001, began_at)
+    await maintenance_throttle(clock, Pacer(latency, began_at), clients, work_s_max=inf).spend(0, worked_s)
+    assert clock.now() - began_at == pytest.approx(pause_s)

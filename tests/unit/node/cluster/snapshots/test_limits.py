@@ -14,9 +14,9 @@ from ringhold.node.base.runtime.clock import LoopClock
 from ringhold.node.cluster.peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ringhold.node.cluster.replication.applier import ApplierConfig
 from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.cluster.replication.throttle import Throttle
 from ringhold.node.cluster.snapshots import chunks, source
 from ringhold.node.cluster.snapshots.source import SnapshotSource
-from ringhold.node.cluster.snapshots.throttle import SnapshotThrottle
 from ringhold.node.state.datadir.disk_space import DiskSpace
 from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
 
@@ -54,7 +54,7 @@ def request_snapshot(
 async def test_the_byte_rate_is_limited() -> None:
     """All transfers share the rate, with a short burst at most. 0 means unlimited."""
     clock = LoopClock()
-    throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=1_000, pace=lambda _: 1.0)
+    throttle = Throttle(clock=clock, bytes_per_s_max=1_000, pace=lambda _: 1.0)
     began = clock.now()
     await throttle.spend(100, 0)
     assert clock.now() - began <= 0.001
@@ -67,7 +67,7 @@ async def test_the_byte_rate_is_limited() -> None:
         await throttle.spend(200, 0)
     assert 1.8 <= clock.now() - began <= 2.1
     began = clock.now()
-    await SnapshotThrottle(clock=clock, bytes_per_s_max=0, pace=lambda _: 1.0).spend(10**12, 0)
+    await Throttle(clock=clock, bytes_per_s_max=0, pace=lambda _: 1.0).spend(10**12, 0)
     assert clock.now() == began
 
 
@@ -75,7 +75,7 @@ async def test_the_byte_rate_is_limited() -> None:
 async def test_transfers_use_at_most_half_of_the_event_loop() -> None:
     """After a chunk the loop is free for as long as the chunk took. Several transfers share this limit."""
     clock = LoopClock()
-    throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=0, pace=lambda _: 1.0)
+    throttle = Throttle(clock=clock, bytes_per_s_max=0, pace=lambda _: 1.0)
     await pass_time(1.0)
     began = clock.now()
     await throttle.spend(1, 0.004)

@@ -10,7 +10,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound, RingholdError
 from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.cluster.replication import expiry
+from ringhold.node.cluster.replication import chores, expiry
 from ringhold.node.requests.leader_service import parse_proposed
 from ringhold.node.state.reading import queries
 from ringhold.node.state.statemachine.operations import Command, encode_set_keeping_ttl, needs_space
@@ -212,9 +212,7 @@ async def test_a_new_leader_extends_a_ttl_by_a_second_at_most() -> None:
 
 
 def seem_busy(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Removals see 100 pending commands."""
-    tick = expiry.RecordExpiry.tick
-    monkeypatch.setattr(expiry.RecordExpiry, "tick", lambda self, now, _: tick(self, now, 100))
+    monkeypatch.setattr(chores.ChoreLoop, "_is_busy", True)
 
 
 @virtual_time

@@ -53,7 +53,7 @@ class Recording(Group):
     def sweep(self, terms: Terms) -> list[int]:
         """Take steps as a leader does. Returns the number of stored changes after each."""
         left = []
-        while self.history.needs_step(terms, self.log_time_ms):
+        while self.history.needs_sweep(terms, self.log_time_ms):
             self.run(terms.operation(is_watched=False))
             left.append(self.stored)
             assert len(left) < 100
@@ -133,7 +133,7 @@ def test_a_leader_with_an_outdated_topology_only_renews_the_history(operation: b
     group.log_time_ms += HOUR_MS
     group.run(operation)
     assert (group.stored, group.state.history_until_ms) == (100, START_MS + 25 * HOUR_MS)
-    assert not group.history.needs_step(Terms(4, HOUR_MS, KIB), group.log_time_ms)
+    assert not group.history.needs_sweep(Terms(4, HOUR_MS, KIB), group.log_time_ms)
 
 
 def test_a_history_from_before_the_upgrade_goes_on() -> None:
