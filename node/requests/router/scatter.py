@@ -24,7 +24,7 @@ class Rounds:
     is the number of failures that the first pause counts; see `RetryPolicy.pause`.
     """
 
-    def __init__(self, router: Router, groups: Sequence[int], *, deadline: float, first_backoff: int) -> None:
+    def __init__(self, *, router: Router, groups: Sequence[int], deadline: float, first_backoff: int) -> None:
         self.missing = groups
         self.count = 0
         self.timeout_s = router.retry_policy.timeout_s(deadline)
@@ -41,10 +41,9 @@ class Rounds:
         asking = [loop.create_task(each, eager_start=True) for each in of_nodes]
         try:
             refused = set[int]().union(*await asyncio.gather(*asking))
-        except BaseException:
-            for each in asking:  # they would go on working in vain
+        finally:
+            for each in asking:  # if one has raised, the others would go on working in vain
                 each.cancel()
-            raise
         self.missing = [group for group in self.missing if group in refused] if refused else ()
         self.count += 1
         self._unanswered += clock.now() - began_at >= 0.9 * self.timeout_s
@@ -94,7 +93,7 @@ class Question(ABC):
 
 async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: float, retry_until: float) -> list[int]:
     """Ask in rounds, the last begun by `retry_until` and ended by `deadline`. Returns the groups without an answer."""
-    rounds = Rounds(question.router, groups, deadline=deadline, first_backoff=question.first_backoff)
+    rounds = Rounds(router=question.router, groups=groups, deadline=deadline, first_backoff=question.first_backoff)
     while rounds.missing:
         assigned = question.assign(rounds.missing).items()
         await rounds.ask([ask_node(question, node, some, rounds.timeout_s, deadline) for node, some in assigned])

@@ -160,7 +160,7 @@ class PageQuestion:
 
     async def ask(self, groups: Sequence[int], deadline: float) -> GatheredPage:
         """Ask in rounds until all groups have answered. Raises as `ScatterGather.gather`, and ReadStopped."""
-        rounds = Rounds(self.router, groups, deadline=deadline, first_backoff=1)
+        rounds = Rounds(router=self.router, groups=groups, deadline=deadline, first_backoff=1)
         while rounds.missing:
             assigned = self.assign(rounds.missing)
             # This node goes last: its read blocks the loop, and the requests to the others should be sent before.

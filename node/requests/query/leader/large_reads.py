@@ -1,12 +1,14 @@
 """Finds out which reads of a leader are large, and stops some of them if too many run at once (P13).
 
-Nobody knows the work of a query in advance, so the leader counts the slices of each read. A read that exceeds the
-`small_slices` of its budget is *large*. If forty new reads each took that many first, small ones would wait for all of
-them. So while reads compete, it is enough that a read is likely to exceed them (forecasts.py).
+A *read* is one leader's part of a query. Nobody knows its work in advance, so the leader counts the slices that it has
+taken. The gateway gives each read a budget, and a read that exceeds the budget's `small_slices` is *large*. If forty
+new reads each had to take that many slices to prove that, small reads would wait for all of them. So while several
+reads compete, the leader also counts a read as large if a forecast says that it will be (forecasts.py).
 
-All reads advance in the order of read_order.py. But each keeps its slot, and forty large ones would leave none for
-small reads. A leader with too many therefore stops the younger ones. Their gateways let them wait for a turn, and then
-ask again with a budget that forbids stopping (query/large_queries.py).
+A running read keeps one of the leader's 32 slots, so forty large ones would leave none for small reads. A leader with
+too many large reads therefore stops the younger ones. The gateway of a stopped read puts its query into a queue of
+large queries. When the query gets its turn there, the gateway sends it again, with a budget that forbids stopping
+(query/large_queries.py). read_order.py decides which of the running reads takes the next slice.
 """
 
 import asyncio
@@ -22,10 +24,10 @@ from .prefetching import Pause
 from .read_order import ReadOrder
 
 UNDECIDED_MAX = 2
-"""A read that has paused and is not yet large is *undecided*. With more of them, the leader acts on forecasts."""
+"""A read that has paused but is not yet large is *undecided*. With more such reads, the leader uses forecasts."""
 
 NEVER_STOPPED = 2
-"""A large read goes on if fewer others are older or have a turn. One or two callers thus never repeat work."""
+"""A crowded leader lets this many large reads go on, so that one or two callers never have to repeat their work."""
 
 LARGE_READS_MAX = 24
 """Three quarters of the slots, so that small reads get the rest. A leader is *crowded* if it has more large reads than
@@ -62,7 +64,10 @@ class LargeReads:
         return now < self._crowded_until and read.budget.may_stop and self._rank_of(read) >= NEVER_STOPPED
 
     def _rank_of(self, read: "MeteredRead") -> int:
-        """How many reads take precedence: the older ones, and unless it is the oldest, those that can't be stopped."""
+        """How many large reads come before this one. The oldest always comes first.
+
+        Any other read comes after the older reads, and also after the younger ones that may not be stopped.
+        """
         older = self._reads.index(read)
         if not older:
             return 0
@@ -98,7 +103,8 @@ class MeteredRead:
     ) -> None:
         self.budget = spec.budget
         self.slices = 0
-        self.is_foreseeable = True  # a forecast judges the plan, so not while a read looks for or takes another way
+        self.is_foreseeable = True
+        """False while the read tries or uses another index than the planned one, which is all that a forecast knows."""
         self.began_at = spec.budget.began_at
         self.arrived_at = inf  # most reads never pause, and need not read the clock
         self._order = order
@@ -110,7 +116,11 @@ class MeteredRead:
 
     @property
     def is_known_large(self) -> bool:
-        # Reads that no gateway weighs, such as those of transactions, can't be stopped either, but have no start time.
+        """Whether the query has come through its gateway's queue of large queries, so that it may not be stopped.
+
+        The read of a transaction may not be stopped either, however small it is. Its budget differs in having no
+        `began_at`.
+        """
         return not self.budget.may_stop and self.began_at != 0
 
     async def pause(self) -> None:

@@ -69,7 +69,7 @@ class Planner:
     ) -> "Plans[Plan]":
         """The plans for a page of GetByIndex, which names its indexes."""
         planning = PagePlanning(request=request, topology=topology, limits=self.reader.limits, user=user)
-        return Plans(self, planning, deadline)
+        return Plans(planner=self, planning=planning, deadline=deadline)
 
     def for_criteria(
         self,
@@ -83,7 +83,7 @@ class Planner:
         planning = CriteriaPlanning(
             criteria=criteria, topology=topology, limits=self.reader.limits, user=user, preferences=preferences
         )
-        return Plans(self, planning, deadline)
+        return Plans(planner=self, planning=planning, deadline=deadline)
 
     def run_selection(
         self,
@@ -95,7 +95,7 @@ class Planner:
     ) -> Awaitable[Answer]:
         """Plan and answer what a GetByIndex selects, ignoring its token, `explain`, consistency and `allow_partial`."""
         planning = SelectionPlanning(request=request, topology=topology, limits=self.reader.limits, user=user)
-        return Plans(self, planning, deadline).until_agreed(answer)
+        return Plans(planner=self, planning=planning, deadline=deadline).until_agreed(answer)
 
     def run_criteria(
         self,
@@ -118,13 +118,13 @@ class Planner:
             return None if plan.definition is None else (plan.declared[name].id, plan.definition)
 
         planning = DeclarationPlanning(name=name, topology=topology, limits=self.reader.limits, user=NO_PERMISSIONS)
-        return await Plans(self, planning, deadline).until_agreed(confirm)
+        return await Plans(planner=self, planning=planning, deadline=deadline).until_agreed(confirm)
 
 
 class Plans[Planned]:
     """The plans of one call. It reads by the `next` plan, and calls `revise` with the error if either step fails."""
 
-    def __init__(self, planner: Planner, planning: Planning[Planned], deadline: float) -> None:
+    def __init__(self, *, planner: Planner, planning: Planning[Planned], deadline: float) -> None:
         self._planner = planner
         self._planning = planning
         self._deadline = deadline
