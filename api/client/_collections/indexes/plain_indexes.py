@@ -2,7 +2,14 @@
 
 An index of the client or of 0.12.0 is *plain*: it lacks the model's defaults, earlier names or conversions. It is still
 right for a call if no record depends on them. A *probe* is a filter for those records, which the call runs first.
-Filters that are `given` have the names of Python.
+Filters that are `given` have the names of Python. Where a probe looks depends on what the index lacks:
+
+* a default: at all records, but only if the call selects the default;
+* the other names of a field with an alias, or `:number` for a Decimal: at all records;
+* `:number` for an int or float of a pydantic model: in the index, for text;
+* `:uuid`, `:date` or `:datetime`: in the index, for other spellings, such as upper case.
+
+For a later field of a compound index, it looks only among the records with the selected values of the earlier fields.
 """
 
 import json
