@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import is_dataclass
 from enum import Enum
 from functools import cache
-from itertools import zip_longest
+from itertools import dropwhile, zip_longest
 from types import ModuleType
 
 import ringhold
@@ -24,6 +24,10 @@ CALLED_BY_RINGHOLD = {"with_endpoint", "with_key", "checked", "handle_signal", "
 """Members without an underscore that only other modules of the client and of `bulk` use."""
 CREATED_BY_APPLICATIONS = ("Client", "ImportStop", "LocalCluster")
 """Applications also create dataclasses. Other objects, such as locks, come from the methods of a client."""
+MIRRORS_OF_CLIENT = ("View", "Collection")
+"""Their methods pass most keyword arguments on to those of `Client`, so their sections show only what differs."""
+SHARED_KEYWORDS_MIN = 3
+"""Fewer keyword arguments are quicker to read than a link to them."""
 LINE_LENGTH_MAX = 100
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -42,8 +46,12 @@ def definition_of(public: type) -> ast.ClassDef | Function:
     return found[-1]
 
 
+def link_to(kind: str, method: str) -> str:
+    return f"[`{kind}.{method}`](#{kind.lower()}{method})"
+
+
 def prose(docstring: str | None) -> str:
-    """A docstring as Markdown, with links to the pages that it names and fences around its doctests."""
+    """A docstring as Markdown, with links to the pages and methods that it names, and fences around its doctests."""
 
     def link(path: re.Match[str]) -> str:
         title = (ROOT / "docs" / path[1]).read_text().partition("\n")[0].removeprefix("# ")
@@ -51,6 +59,7 @@ def prose(docstring: str | None) -> str:
 
     text = re.sub(r" ?See docs/reference/python\.md\.", "", inspect.cleandoc(docstring or ""))
     text = re.sub(r"\bdocs/([\w/-]+\.md)(#[\w-]+)?", link, text)
+    text = re.sub(r"`Client\.(\w+)`", lambda name: link_to("Client", name[1]), text)
     text = re.sub(r"(?m)^>>> .*(\n.+)*", lambda example: f"```pycon\n{example[0]}\n```", text)
     return f"\n{text.strip()}\n" if text.strip() else ""
 
@@ -105,9 +114,9 @@ def parameters_of(arguments: ast.arguments, module: str) -> Iterator[str]:
         yield f"**{shown(arguments.kwarg)}"
 
 
-def signature(name: str, function: Function, module: str) -> str:
+def signature(name: str, function: Function, parameters: Iterable[str]) -> str:
     """A code block. Its language is `py`, because the tests run every block that says `python`."""
-    parameters = list(parameters_of(function.args, module))
+    parameters = list(parameters)
     result = f" -> {annotation_of(function.returns)}" if function.returns and function.name != "__init__" else ""
     start = f"async {name}" if isinstance(function, ast.AsyncFunctionDef) else name
     text = f"{start}({', '.join(parameters)}){result}"
@@ -115,6 +124,48 @@ def signature(name: str, function: Function, module: str) -> str:
         lines = "".join(f"    {parameter},\n" for parameter in parameters)
         text = f"{start}(\n{lines}){result}"
     return f"\n```py\n{text}\n```\n"
+
+
+def keywords_in(parameters: Iterable[str]) -> dict[str, str]:
+    """The keyword-only parameters, by name."""
+    starred = dropwhile(lambda each: not each.startswith("*"), parameters)
+    return {each.partition(":")[0]: each for each in starred if not each.startswith("*")}
+
+
+def client_keywords(method: str) -> dict[str, str]:
+    """The keyword-only parameters of a method of `Client`. Empty if it has no such method."""
+    owner = next((base for base in client.Client.__mro__ if method in vars(base)), None)
+    if owner is None:
+        return {}
+    found = [each for each in definition_of(owner).body if getattr(each, "name", None) == method]
+    return keywords_in(parameters_of(found[-1].args, owner.__module__))
+
+
+def mirrored_signature(function: Function, parameters: list[str]) -> str:
+    """A signature that links to the method of `Client` instead of repeating the keyword arguments that both have."""
+    own, original = keywords_in(parameters), client_keywords(function.name)
+    shared = {text for name, text in own.items() if original.get(name, "").startswith(text.removesuffix("..."))}
+    if len(shared) < SHARED_KEYWORDS_MIN:
+        return signature(function.name, function, parameters)
+    shown = [each for each in parameters if each not in shared]
+    if shown[-1] == "*":
+        shown.pop()
+    names = {each.partition(":")[0] for each in parameters}
+    missing = ", ".join(f"`{name}`" for name in original if name not in names)
+    exceptions = f", except {missing}" if missing else ""
+    note = f"\n`options` are the other keywords of {link_to('Client', function.name)}{exceptions}.\n"
+    return signature(function.name, function, [*shown, "**options"]) + note
+
+
+def method_text(kind: type, function: Function, module: str) -> str:
+    parameters = list(parameters_of(function.args, module))
+    if kind.__name__ in MIRRORS_OF_CLIENT:
+        text = mirrored_signature(function, parameters)
+    elif decorators_of(function) & {"classmethod", "staticmethod"}:
+        text = signature(f"{kind.__name__}.{function.name}", function, parameters)
+    else:
+        text = signature(function.name, function, parameters)
+    return text + prose(ast.get_docstring(function))
 
 
 def decorators_of(function: Function) -> set[str]:
@@ -144,8 +195,7 @@ def members_of(kind: type) -> tuple[dict[str, str], dict[str, str]]:
                     if decorators & {"property", "cached_property"}:
                         attributes[name] = item(f"{name}: {annotation_of(statement.returns)}", docstring)
                     elif name not in attributes:  # not the setter or deleter of a property
-                        called = f"{kind.__name__}.{name}" if decorators & {"classmethod", "staticmethod"} else name
-                        methods[name] = signature(called, statement, base.__module__) + prose(docstring)
+                        methods[name] = method_text(kind, statement, base.__module__)
     return for_applications(kind, attributes), for_applications(kind, methods)
 
 
@@ -162,13 +212,39 @@ def constructor_of(kind: type) -> str:
     if not (is_dataclass(kind) or kind.__name__.endswith(CREATED_BY_APPLICATIONS)):
         return ""
     found = [each for each in definition_of(kind).body if getattr(each, "name", None) == "__init__"]
-    return signature(kind.__name__, found[-1], kind.__module__) + prose(ast.get_docstring(found[-1])) if found else ""
+    if not found:
+        return ""
+    parameters = parameters_of(found[-1].args, kind.__module__)
+    return signature(kind.__name__, found[-1], parameters) + prose(ast.get_docstring(found[-1]))
+
+
+def with_meanings(description: str, attributes: dict[str, str]) -> tuple[str, dict[str, str]]:
+    """Moves a docstring's list of attributes into the list of their types, if each item is about one attribute."""
+    items = re.findall(r"(?m)^\* .*\n(?:  .*\n)*", description)
+    meanings = dict(re.findall(r"(?m)^\* `(\w+)`: (.*\n(?:  .*\n)*)", description))
+    is_bare = all(attributes.get(name, "").endswith("`\n") for name in meanings)
+    if not (items and is_bare and len(meanings) == len(items) and description.endswith("".join(items))):
+        return description, attributes
+    described = {name: f"{attributes[name].rstrip()}: {meaning}" for name, meaning in meanings.items()}
+    return description.removesuffix("".join(items)).rstrip() + "\n", attributes | described
+
+
+def without_repetitions(methods: dict[str, str]) -> dict[str, str]:
+    """The sections of `Collection`, with a link in place of each that `View` has too."""
+    _, of_view = members_of(ringhold.View)
+    repeated = [name for name, text in methods.items() if of_view.get(name) == text]
+    return methods | {name: f"\nThe same as {link_to('View', name)}.\n" for name in repeated}
 
 
 def class_text(kind: type) -> str:
     name = kind.__name__
     attributes, methods = members_of(kind)
-    text = constructor_of(kind) + prose(ast.get_docstring(definition_of(kind)))
+    description, attributes = with_meanings(prose(ast.get_docstring(definition_of(kind))), attributes)
+    text = constructor_of(kind) + description
+    if kind is ringhold.Reason:
+        return f"{text}\n[Error codes and exceptions](errors.md#reasons) describes each member.\n"
+    if kind is ringhold.Collection:
+        methods = without_repetitions(methods)
     if issubclass(kind, Exception) or kind.__base__.__name__ in client.__all__:
         text += f"\nSubclass of {' and '.join(f'`{base.__name__}`' for base in kind.__bases__)}.\n"
     if attributes:
@@ -181,7 +257,8 @@ def class_text(kind: type) -> str:
 def entry(name: str, public: object) -> str:
     if inspect.isfunction(public):
         function = definition_of(public)
-        text = signature(name, function, public.__module__) + prose(ast.get_docstring(function))
+        text = signature(name, function, parameters_of(function.args, public.__module__))
+        text += prose(ast.get_docstring(function))
     elif not isinstance(public, type):
         text = f"\nA type alias for `{alias_of(name, public)}`.\n"
     elif name.startswith("Async"):
