@@ -7,6 +7,9 @@ from .markdown import paragraphs, table
 from .permissions import permission_text
 from .protos import Definition, definitions, method_comments
 
+FOR_OWN_CLIENTS = {"ringhold.v1.Backups": "backups.proto", "ringhold.v1.Turns": "turns.proto"}
+"""Services that only Ringhold's own clients call, and their files. The page has only their methods' permissions."""
+
 
 def without_subject(comment: str, name: str) -> str:
     """Turns "Get returns a record." into "Returns a record.", because the row already starts with the name."""
@@ -16,6 +19,14 @@ def without_subject(comment: str, name: str) -> str:
     return predicate[0].upper() + predicate[1:]
 
 
+def permissions_table(rows: list[tuple[str, str, str]]) -> str:
+    methods_by_permission: dict[str, list[str]] = {}
+    for method, _, permission in rows:
+        methods_by_permission.setdefault(permission, []).append(method)
+    grouped = [(", ".join(methods), permission) for permission, methods in methods_by_permission.items()]
+    return table(("methods", "permission"), grouped)
+
+
 def service_section(service: Definition) -> str:
     full_name = f"{service.package}.{service.name}"
     rows = []
@@ -23,6 +34,9 @@ def service_section(service: Definition) -> str:
         if not comment:
             raise Undescribed(f"the method {full_name}/{name} needs a comment")
         rows.append((f"`{name}`", without_subject(comment, name), permission_text(METHODS[f"{full_name}/{name}"])))
+    if full_name in FOR_OWN_CLIENTS:
+        pointer = f"Applications do not need to call it. `{FOR_OWN_CLIENTS[full_name]}` describes the methods."
+        return paragraphs(f"### {full_name}", service.comment, pointer) + permissions_table(rows)
     return paragraphs(f"### {full_name}", service.comment) + table(("method", "description", "permission"), rows)
 
 

@@ -15,13 +15,13 @@ from ringhold.core.wire import commands, read_tokens
 from ringhold.core.wire.positions import OFFSET_MAX
 from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.node import config
-from ringhold.node.cluster.replication import lock_queues, predictions
-from ringhold.node.requests.gateway.bulk import delete_range, first_notes, key_pages
+from ringhold.node.cluster.replication import lock_queues
+from ringhold.node.requests.gateway.bulk import first_notes, key_pages
 from ringhold.node.requests.query.leader import sorting
 from ringhold.node.requests.usage import service, tree
 from ringhold.node.requests.watch import positions, streams
 from ringhold.node.server import watch_call
-from ringhold.node.state.reading import pair_counts, projection, queries
+from ringhold.node.state.reading import projection, queries
 from ringhold.node.state.statemachine import (
     branches,
     catalog,
@@ -31,7 +31,6 @@ from ringhold.node.state.statemachine import (
     journals,
     parts,
     patch_results,
-    records,
     rehearsal,
 )
 from ringhold.node.state.statemachine.derivation import ADDED_BYTES_MAX, ADDED_WORDS_BYTES_MAX
@@ -79,12 +78,7 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "Aggregate groups": [merging.GROUPS_MAX],
     "Aggregated number": [values.DIGITS_MAX],
     "Group key": [values.VALUE_BYTES_MAX],
-    "a node tests": [queries.TESTED_BYTES_PER_PAGE_MAX],
-    "Expired records": [queries.EXPIRED_PER_PAGE_MAX],
-    "`ListIndexes`": [pair_counts.INDEX_NAMES_PER_PAGE_MAX],
-    "deleted by range": [records.RANGE_KEYS_MAX, records.RANGE_BYTES_MAX, delete_range.PARTITIONS_PER_PAGE],
     "deleted or patched": [key_pages.KEYS_PER_PAGE_MAX],
-    "Changes of a watch": [positions.PAGE_BYTES_MAX],
     "Transaction size": [TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX],
     "named by a transaction": [branches.NAMED_BYTES_MAX],
     "`return_previous`": [branches.READ_BYTES_MAX],
@@ -98,7 +92,6 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "Time zone names": [edits.ZONE_USES_MAX],
     "Stored records patched": [rehearsal.READ_BYTES_MAX],
     "parsed JSON": [patch_results.LOGGED_BYTES_MAX, merge_patch.WORK_BYTES_MAX],
-    "Pending writes": [predictions.PENDING_OPERATIONS_MAX, predictions.PENDING_BYTES_MAX],
     "`patch_first`": [first_notes.ROUNDS_MAX],
     "Watches per node": [streams.PARTITIONS_PER_WATCH],
     "Change history": [history.HISTORY_BYTES_MAX, history.EXCESS_BYTES_MAX],

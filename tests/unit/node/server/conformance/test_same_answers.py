@@ -1,4 +1,4 @@
-"""The node's gRPC server answers as grpcio's does, except where docs/reference/grpc.md says otherwise."""
+"""The node's gRPC server answers as grpcio's does, except for the calls in `DIFFERENCES`."""
 
 import asyncio
 import gzip
@@ -229,22 +229,30 @@ def replacing(name, value):
 
 PADDED_MESSAGE = prefix(20, is_compressed=True) + zlib.compress(b"").ljust(20, b"\0")
 DIFFERENCES = {
+    # Proxies count a reset as a failure of the node.
     "GET": (replacing(b":method", b"GET"), "reset", "HTTP 405"),
     "unknown method": (replacing(b":method", b"post"), "status 13", "HTTP 405"),
+    # The node does not use these headers.
     "no te": (call_with(without=b"te"), "reset", "status 0"),
     "other te": (replacing(b"te", b"trailers, deflate"), "status 13", "status 0"),
     "no scheme": (call_with(without=b":scheme"), "reset", "status 0"),
     "other scheme": (replacing(b":scheme", b"ftp"), "status 13", "status 0"),
     "no authority": (call_with(without=b":authority"), "reset", "status 0"),
     "two authorities": (call_with((b":authority", b"other")), "status 13", "status 0"),
+    # The call names no method.
     "no path": (call_with(without=b":path"), "reset", "status 12"),
+    # A proxy may have checked the other path.
     "two paths": (call_with((b":path", COUNT)), "status 0", "status 13"),
+    # Any web page could send this.
     "web page": (call_with((b"origin", b"https://a"), without=b"content-type"), "status 0", "HTTP 415"),
+    # The specifications allow these, and zeros after compressed data are padding.
     "punctuation": (call_with((b"x+y", b"a")), "status 13", "status 0"),
     "joined values": (call_with((b"x-bin", b"YQ,Yg")), "status 13", "status 0"),
     "zeros": (call_with((b"grpc-encoding", b"deflate"), body=PADDED_MESSAGE), "status 13", "status 0"),
+    # gRPC specifies UNIMPLEMENTED, and only for a message that uses the encoding.
     "unused encoding": (call_with((b"grpc-encoding", b"snappy")), "status 13", "status 0"),
     "used encoding": (call_with((b"grpc-encoding", b"snappy"), body=b"\1\0\0\0\1x"), "status 13", "status 12"),
+    # The request is incomplete.
     "truncated message": (call_with(body=prefix(5) + b"x", path=COUNT), "status 0", "status 13"),
     "unknown flag": (call_with(body=b"\2\0\0\0\1x", path=COUNT), "status 0", "status 13"),
 }
@@ -252,7 +260,7 @@ DIFFERENCES = {
 
 
 @pytest.mark.long
-async def test_the_documented_differences_exist():
+async def test_the_intended_differences_exist():
     async with both_servers() as ports:
         for name, (call, *expected) in DIFFERENCES.items():
             assert [(await answers_of(port, [call]))[0].outcome for port in ports] == expected, name
