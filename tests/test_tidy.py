@@ -146,6 +146,7 @@ TASK_OWNERS = (
     "api/bulk/",
     "node/cli/",
     "node/cluster/peers/network_transport.py",
+    "node/cluster/peers/peer_websocket.py",
     "node/requests/router/scatter.py",
     "api/client/_async/connections.py",
 )
@@ -262,8 +263,12 @@ ONE_WAY_TO_PAUSE = [
     Ban(
         r"\bGenerator\[",
         "Sliced",
-        # The generators of the second file wait for the network. They don't pause a computation.
-        unless=("core/language/slicing.py", "node/server/http2/header_frames.py"),
+        # The generators of the last two wait for the network. They don't pause a computation.
+        unless=(
+            "core/language/slicing.py",
+            "node/cluster/peers/peer_websocket.py",
+            "node/server/http2/header_frames.py",
+        ),
     ),
     Ban(
         r"(?m)^\w*(SLICE|PER_PAUSE|PER_YIELD|PER_STEP)\w*(: \w+)? = (?!.*\bWORK_PER_S)",

@@ -81,7 +81,7 @@ class HttpConnection(web.RequestHandler):
         self.opened_at = asyncio.get_running_loop().time()
         self._unchecked = unchecked
         self._has_own_limit: Callable[[], bool] = lambda: False
-        """Whether what arrives now is limited elsewhere: a body by the REST API, a WebSocket by `PeerWebSocket`."""
+        """Whether what arrives now is limited elsewhere: a body by the REST API, a WebSocket by `IncomingBytes`."""
         self._socket: asyncio.Transport | None = None
         """aiohttp forgets the transport when it begins to close it."""
         self._abort_timer: asyncio.TimerHandle | None = None

@@ -64,7 +64,6 @@ from fuzz.targets import (
     validation_rounds,
     watch_streams,
     watches_and_ranges,
-    websocket_frames,
     word_searches,
     zone_texts,
 )
@@ -133,7 +132,6 @@ TARGETS: Mapping[str, Check] = {
     "validation_rounds": validation_rounds.check,
     "watch_streams": watch_streams.check,
     "watches_and_ranges": watches_and_ranges.check,
-    "websocket_frames": websocket_frames.check,
     "word_searches": word_searches.check,
     "zone_texts": zone_texts.check,
 }

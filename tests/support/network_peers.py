@@ -395,7 +395,7 @@ def frame_of(kind: Kind, number: int) -> Any:
 
 def has_heartbeat_stream(peer: Peer) -> bool:
     """Whether a heartbeat stream to any peer is open."""
-    return bool(peer.transport._heartbeat_streams)
+    return bool(peer.transport._heartbeat_senders)
 
 
 async def wait_for(condition: Callable[[], object]) -> None:

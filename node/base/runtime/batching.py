@@ -19,7 +19,7 @@ WAIT_S_MAX = 0.06
 brings new operations, so every step of a write would wait for a second. Lowering it makes batches smaller."""
 
 
-async def coalesce(count: Callable[[], int]) -> None:
+async def coalesce(count: Callable[[], int], idle_iterations: int = IDLE_ITERATIONS) -> None:
     """Return when `count`, the number of operations for the next batch, has stopped increasing."""
     time = asyncio.get_running_loop().time
     ends_at = time() + WAIT_S_MAX
@@ -29,6 +29,6 @@ async def coalesce(count: Callable[[], int]) -> None:
         await asyncio.sleep(0)
         current = count()
         quiet = quiet + 1 if current <= before else 0
-        if quiet == IDLE_ITERATIONS or time() >= ends_at:
+        if quiet == idle_iterations or time() >= ends_at:
             return
         before = current

@@ -43,10 +43,14 @@ from .streams import (
     STREAM_ERRORS,
     AcceptedStream,
     ByteStream,
+    HeartbeatSender,
     Message,
+    MessageStream,
     NoHello,
     PeerStream,
+    StreamSession,
     describe_error,
+    read_message,
     wait_for_end,
 )
 from .transport import (
@@ -167,7 +171,7 @@ class NetworkTransport:
         self._streams: dict[PeerStream[Frame] | PeerStream[RaftFrame] | PeerStream[Heartbeat], None] = {}
         self._tethers: dict[tuple[str, str], asyncio.Future[None]] = {}
         """Wait for the end of the tethers that peers have opened. By peer and kind of stream."""
-        self._heartbeat_streams: dict[str, PeerStream[Heartbeat]] = {}
+        self._heartbeat_senders: dict[str, HeartbeatSender] = {}
 
     def start(self, handlers: PeerHandlers) -> None:
         self._started_handlers = handlers
@@ -194,11 +198,10 @@ class NetworkTransport:
         task.add_done_callback(self._cancelled_dials.discard)
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
-        stream = self._heartbeat_streams.get(peer_id)
-        # A peer that has not even read the earlier heartbeats loses this one, and gets a newer one when it reads again.
-        if stream is not None and stream.is_writable and not stream.ended.is_set():
+        sender = self._heartbeat_senders.get(peer_id)
+        if sender is not None:
             self._incarnations.add_position(heartbeat)
-            stream.send_now(heartbeat)
+            sender.put(heartbeat)
 
     async def fetch_snapshot(self, peer_id: str, request: SnapshotRequest) -> Chunks:
         address = self._addresses.get(peer_id)
@@ -291,7 +294,7 @@ class NetworkTransport:
 
     async def _accept(
         self,
-        accepted: PeerWebSocket,
+        accepted: AcceptedStream,
         kind: type[Message],
         run: Callable[[PeerStream[Message]], Awaitable[None]],
     ) -> None:
@@ -299,7 +302,7 @@ class NetworkTransport:
         if opening is None:
             return
         hello = opening.hello
-        stream = PeerStream(kind, hello.node_id, incarnation_of(hello), accepted)
+        stream = PeerStream(kind, hello.node_id, incarnation_of(hello), MessageStream(accepted, kind))
         try:
             await self._run_stream(stream, run)
         except InvalidMessage as error:
@@ -419,7 +422,7 @@ class NetworkTransport:
         async with open_call(target) as call:
             hello = await self._exchange_hellos(call, kind.__name__, peer_id)
             if isinstance(call, PeerWebSocket):
-                await self._run_stream(PeerStream(kind, peer_id, incarnation_of(hello), call), run)
+                await self._run_stream(PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(call, kind)), run)
             else:
                 await self._open_tethered(call, kind, peer_id, run)
 
@@ -435,7 +438,7 @@ class NetworkTransport:
         with self._dialling(peer_id, kind.__name__, address.http) as target:
             async with self._connect(address.name, kind.__name__, target) as socket:
                 hello = await self._exchange_hellos(socket, kind.__name__, peer_id)
-                stream = PeerStream(kind, peer_id, incarnation_of(hello), socket)
+                stream = PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(socket, kind))
                 tether = asyncio.ensure_future(end_after_tether(call, stream))
                 try:
                     await self._run_stream(stream, run)
@@ -483,19 +486,23 @@ class NetworkTransport:
         await self._run_session(stream, self._handlers.raft)
 
     async def _run_session(self, stream: PeerStream[FrameKind], handler: SessionHandler[FrameKind]) -> None:
-        handler.session_began(stream)
+        session = StreamSession(stream)
+        handler.session_began(session)
         try:
-            await self._receive(stream, partial(handler.frame_received, stream))
+            await self._receive(stream, lambda frame: handler.frame_received(session, frame))
         finally:
-            handler.session_ended(stream)
+            handler.session_ended(session)
 
     async def _run_heartbeats(self, stream: PeerStream[Heartbeat]) -> None:
-        self._heartbeat_streams[stream.peer_id] = stream
+        handler = self._handlers.raft
+        sender = self._heartbeat_senders[stream.peer_id] = HeartbeatSender(stream)
+        sending = asyncio.ensure_future(sender.run())
         try:
-            await self._receive(stream, partial(self._receive_heartbeat, self._handlers.raft, stream))
+            await self._receive(stream, partial(self._receive_heartbeat, handler, stream))
         finally:
-            if self._heartbeat_streams.get(stream.peer_id) is stream:
-                del self._heartbeat_streams[stream.peer_id]
+            sending.cancel()
+            if self._heartbeat_senders.get(stream.peer_id) is sender:
+                del self._heartbeat_senders[stream.peer_id]
 
     def _receive_heartbeat(self, handler: RaftHandler, stream: PeerStream[Heartbeat], heartbeat: Heartbeat) -> None:
         check_heartbeat(heartbeat, stream.incarnation.generation)
@@ -504,32 +511,25 @@ class NetworkTransport:
 
     async def _receive(self, stream: PeerStream[Message], handle: Callable[[Message], None]) -> None:
         """Pass each message to `handle` until the stream ends. Raises InvalidMessage, and then refuses the peer."""
-        reporting = self._supervisor.report_unexpected(f"{stream.kind.__name__}s of {stream.peer_id}")
-        invalid: InvalidMessage | None = None
-
-        def receive(encoded: bytes) -> None:
-            nonlocal invalid
-            if stream.ended.is_set():
-                return
-            with reporting:
-                try:
-                    handle(stream.decode(encoded))
-                except InvalidMessage as error:
-                    self._dials.refusals.record(stream.peer_id, stream.kind.__name__, str(error), loop_time())
-                    invalid = error
-                    stream.ended.set()
-
-        delivering = asyncio.ensure_future(stream.socket.deliver(receive))
-        delivering.add_done_callback(lambda _: stream.ended.set())
+        reading = asyncio.ensure_future(self._read(stream, handle))
+        reading.add_done_callback(lambda _: stream.ended.set())
         try:
             await stream.ended.wait()
-            if delivering.done():
-                delivering.result()  # raises the error of a message that had arrived before
+            if reading.done():
+                reading.result()  # raises the reader's error, if any
         finally:
-            stream.ended.set()
-            delivering.cancel()
-        if invalid is not None:
-            raise invalid
+            reading.cancel()
+
+    async def _read(self, stream: PeerStream[Message], handle: Callable[[Message], None]) -> None:
+        with self._supervisor.report_unexpected(f"{stream.kind.__name__}s of {stream.peer_id}", InvalidMessage):
+            try:
+                while (message := await read_message(stream.stream, stream.kind)) is not None:
+                    if stream.ended.is_set():
+                        return
+                    handle(message)
+            except InvalidMessage as error:
+                self._dials.refusals.record(stream.peer_id, stream.kind.__name__, str(error), loop_time())
+                raise
 
     @property
     def _handlers(self) -> PeerHandlers:

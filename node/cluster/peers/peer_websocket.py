@@ -1,19 +1,15 @@
 """The WebSockets between nodes, on the HTTP port, with the interface of a gRPC stream of bytes.
 
 They carry Raft frames, requests and heartbeats, each kind on a WebSocket of its own.
-
-aiohttp makes the HTTP handshake, and `PeerWebSocket` then takes over the connection and its framing (RFC 6455, section
-5). aiohttp reads and writes only in coroutines, which would cost each message a task's wake-up and an iteration of the
-event loop. And it can't raise its limit for messages once the peer has authenticated itself.
 """
 
 import asyncio
-from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+import types
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, Mapping
+from contextlib import asynccontextmanager, closing, suppress
 from contextvars import ContextVar
 from math import inf
-from typing import cast
+from typing import Any, cast
 
 import grpc
 from aiohttp import (
@@ -23,6 +19,7 @@ from aiohttp import (
     ClientResponse,
     ClientSession,
     ClientTimeout,
+    ClientWebSocketResponse,
     ClientWSTimeout,
     DummyCookieJar,
     TCPConnector,
@@ -33,6 +30,7 @@ from aiohttp import (
 
 from ringhold.gossip.http import HttpTls
 
+from ...base.runtime.eager_task import raise_failure
 from ...base.tls.credentials import uris_in
 
 WEBSOCKET_PATH = "/raft/v1"
@@ -61,257 +59,157 @@ PONG_EVERY_BYTES = 256 * 1024
 """A sender's ping waits behind its unsent data, so the receiver sends an unsolicited pong after this many bytes (RFC
 6455, section 5.5.3). A connection that carries less within the ping timeout counts as dead."""
 
-CONTINUATION, BINARY, CLOSE, PING, PONG = 0x0, 0x2, 0x8, 0x9, 0xA
-"""The kinds of frames that nodes use. The first byte of a frame has its kind, and FINAL unless the message goes on."""
-FINAL = 0x80
-MASKED = 0x80
-"""The second byte has this flag, and the size of the payload or one of the keys of SIZE_BYTES."""
-SIZE_BYTES = {126: 2, 127: 8}
-
-NO_MASK = bytes(4)
-"""The masking key of the node that has opened a WebSocket. Random keys serve to keep scripts in browsers from
-confusing proxies, and would cost both ends a pass over each message."""
+SERVER_PONG = b"\x8a\x00"
+CLIENT_PONG = b"\x8a\x80\x00\x00\x00\x00"
+"""Empty frames. A client's has a masking key, although there is no payload to mask."""
 
 
 class WebSocketFailed(ConnectionError):
     """The WebSocket can't be opened, or the peer has refused it."""
 
 
-class PeerWebSocket(asyncio.Protocol):
-    """One end of a WebSocket, as an `AcceptedStream`. The hellos are `read`, and all later messages are delivered."""
+class IncomingBytes(asyncio.Protocol):
+    """Counts a WebSocket's bytes on their way to aiohttp, and aborts the connection if `count` exceeds `count_max`.
+
+    aiohttp keeps each message in memory until it is complete, and its own limit can't be raised after authentication.
+    """
+
+    def __init__(self, *, transport: asyncio.Transport, pong: bytes, count_max: float = inf) -> None:
+        self.count = 0
+        self.count_max = count_max
+        self._transport = transport
+        self._pong = pong
+        self._next_pong_count = PONG_EVERY_BYTES
+        if not transport.is_closing():
+            self._protocol = cast("asyncio.Protocol", transport.get_protocol())
+            transport.set_protocol(self)
+
+    def data_received(self, data: bytes) -> None:
+        self.count += len(data)
+        if self.count > self.count_max:
+            self._transport.abort()
+            return
+        if self.count >= self._next_pong_count and not self._transport.is_closing():
+            self._next_pong_count = self.count + PONG_EVERY_BYTES
+            self._transport.write(self._pong)  # aiohttp writes each frame within one callback, so this splits none
+        self._protocol.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        return self._protocol.eof_received()
+
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._protocol.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._protocol.connection_lost(exc)
+
+
+class PeerWebSocket:
+    """One end of a WebSocket, as an `AcceptedStream`."""
 
     def __init__(
         self,
         *,
+        socket: ClientWebSocketResponse | web.WebSocketResponse,
         transport: asyncio.Transport,
         peer: str,
         kind: str,
         has_tls: bool,
-        is_opener: bool,
-        frame_bytes_max: int,
+        incoming: IncomingBytes,
     ) -> None:
         self.kind = kind
         """The `KIND_PARAMETER`; empty without one."""
-        self.bytes_received = 0
-        """Includes those of a message that is not complete yet."""
+        self._socket = socket
         self._transport = transport
         self._peer = peer
-        self._mask = NO_MASK if is_opener else b""
         self._has_tls = has_tls
-        self._frame_bytes_max = frame_bytes_max
-        self._bytes_received_max = inf if is_opener else OPENING_BYTES_MAX
-        self._next_pong_bytes = PONG_EVERY_BYTES
-
-        self._unparsed = bytearray()
-        self._fragments = bytearray()
-        self._unread: deque[bytes] = deque()
-        self._handle: Callable[[bytes], None] = self.keep
-        self._has_news = asyncio.Event()
-        """Set when a message is kept for `read`, and at the end."""
-        self._has_ended = False
-        self._refusal: str | None = None
-
-        self._has_sent_close = False
-        self._has_room = asyncio.Event()
-        self._has_room.set()
-
-        self._loop = asyncio.get_running_loop()
-        self._received_at = self._loop.time()
-        self._ping_timer = self._loop.call_later(PING_S, self._ping_if_idle)
-        if transport.is_closing():
-            self._end()
-        else:
-            self._http = cast("asyncio.Protocol", transport.get_protocol())
-            transport.set_protocol(self)
+        self.incoming = incoming
+        self._unfinished_write: asyncio.Task[None] | None = None
+        """What is left of a `write_now` that has had to wait."""
+        self._write_has_finished = asyncio.Event()
 
     def peer(self) -> str:
         return self._peer
 
     def auth_context(self) -> Mapping[str, Iterable[bytes]]:
-        certificate = None if self._transport.is_closing() else self._transport.get_extra_info("peercert")
-        return {"peer_uri": [uri.encode() for uri in uris_in(certificate)]}
+        return {"peer_uri": [uri.encode() for uri in uris_in(self._socket.get_extra_info("peercert"))]}
 
     def set_authenticated(self) -> None:
         """Allow large messages, because the peer that opened this WebSocket has proved that it knows the secret."""
-        self._bytes_received_max = inf
-
-    # Sending
+        self.incoming.count_max = inf
 
     async def write(self, message: bytes, /) -> None:
-        """Send a message, and wait while the connection's buffer is full. Raises ConnectionResetError."""
-        if not self._is_open:
-            raise ConnectionResetError("the WebSocket is closed")
-        self.write_now(message)
-        await self._has_room.wait()
+        if self._unfinished_write is not None:
+            await self._write_has_finished.wait()
+        await self._socket.send_bytes(message)
 
     @property
     def is_writable(self) -> bool:
         """Whether the WebSocket is open, and the system has taken all that was written before."""
-        return self._is_open and not self._transport.get_write_buffer_size()
+        transport = self._transport
+        if self._socket.closed or transport.is_closing():
+            return False
+        return self._unfinished_write is None and not transport.get_write_buffer_size()
 
-    @property
-    def _is_open(self) -> bool:
-        return not self._has_sent_close and not self._transport.is_closing()
+    def write_now(self, message: bytes, /) -> None:
+        """Send a message without waiting. Requires `is_writable`.
 
-    def write_now(self, payload: bytes, /, kind: int = BINARY) -> None:
-        """Send a frame without waiting. The WebSocket must be open."""
-        size, masked = len(payload), MASKED if self._mask else 0
-        if size < 126:
-            header = bytes([FINAL | kind, masked | size])
-        else:
-            code = 126 if size < 1 << 16 else 127
-            header = bytes([FINAL | kind, masked | code]) + size.to_bytes(SIZE_BYTES[code])
-        self._transport.write(header + self._mask + payload)
+        aiohttp writes only in a coroutine, which ends in its first step unless the message fills the buffer.
+        """
+        sending = self._socket.send_bytes(message)
+        try:
+            awaited = sending.send(None)  # run the coroutine's first step here, without a task
+        except StopIteration:
+            return  # it has ended, so the message is written
+        self._write_has_finished.clear()
+        self._unfinished_write = asyncio.create_task(self._finish_write(resume_coroutine(sending, awaited)))
+        self._unfinished_write.add_done_callback(self._forget_write)
 
-    def _send_control(self, kind: int, payload: bytes = b"") -> None:
-        """Send a ping or a pong, unless it would only pile up for a peer that reads nothing."""
-        if self._is_open and self._has_room.is_set():
-            self.write_now(payload, kind)
+    async def _finish_write(self, rest: Awaitable[None]) -> None:
+        try:
+            await rest
+        except ConnectionError:  # the reader sees the end of the stream
+            self._transport.abort()
 
-    def pause_writing(self) -> None:
-        self._has_room.clear()
-        self._http.pause_writing()  # the HTTP server limits how long that may last
-
-    def resume_writing(self) -> None:
-        self._has_room.set()
-        self._http.resume_writing()
-
-    # Receiving
+    def _forget_write(self, task: asyncio.Task[None]) -> None:
+        self._unfinished_write = None
+        self._write_has_finished.set()
+        raise_failure(task)
 
     async def read(self) -> bytes | None:
         """The next message; None at the end. Raises WebSocketFailed if the peer has refused the stream."""
-        while not self._unread and not self._has_ended:
-            await self._wait_for_news()
-        if self._unread:
-            return self._take_unread()
-        if self._refusal is not None:
-            raise WebSocketFailed(self._refusal)
-        return None
-
-    async def deliver(self, handle: Callable[[bytes], None]) -> None:
-        """Call `handle` with each further message, in the callback that receives it. Returns at the end."""
-        while self._unread:
-            handle(self._take_unread())
-        self._handle = handle
-        while not self._has_ended:
-            await self._wait_for_news()
-
-    async def _wait_for_news(self) -> None:
-        self._has_news.clear()
-        await self._has_news.wait()
-
-    def _take_unread(self) -> bytes:
-        if len(self._unread) == 1 and not self._transport.is_closing():
-            self._transport.resume_reading()
-        return self._unread.popleft()
-
-    def keep(self, message: bytes) -> None:
-        """Keep a message for `read`, and receive no more until it is taken."""
-        self._unread.append(message)
-        self._has_news.set()
-        if not self._transport.is_closing():
-            self._transport.pause_reading()
-
-    def data_received(self, data: bytes) -> None:
-        self._received_at = self._loop.time()
-        self.bytes_received += len(data)
-        if self.bytes_received > self._bytes_received_max:
-            self._transport.abort()
-            return
-        if self.bytes_received >= self._next_pong_bytes:
-            self._next_pong_bytes = self.bytes_received + PONG_EVERY_BYTES
-            self._send_control(PONG)
-        if not self._has_ended:
-            self._unparsed += data
-        while self._unparsed and (frame := self._take_frame()) is not None:
-            self._handle_frame(*frame)
-
-    def _take_frame(self) -> tuple[int, bytes] | None:
-        """Remove the next frame, and return its first byte and its payload. None if it is incomplete or too large."""
-        unparsed = self._unparsed
-        if len(unparsed) == 1:
-            return None
-        size = unparsed[1] & ~MASKED
-        mask_at = 2 + SIZE_BYTES.get(size, 0)
-        start = mask_at + len(NO_MASK) if unparsed[1] & MASKED else mask_at
-        if size in SIZE_BYTES:
-            size = int.from_bytes(unparsed[2:mask_at])  # too low while the header is incomplete, but so is the frame
-        if len(self._fragments) + size > self._frame_bytes_max:
-            self._end()
-            return None
-        if len(unparsed) < start + size:
-            return None
-        first, mask, payload = unparsed[0], unparsed[mask_at:start], bytes(unparsed[start : start + size])
-        del unparsed[: start + size]
-        return first, unmasked(payload, mask) if any(mask) else payload
-
-    def _handle_frame(self, first: int, payload: bytes) -> None:
-        kind = first & ~FINAL
-        if first == FINAL | BINARY:
-            self._handle(payload)
-        elif kind in (BINARY, CONTINUATION):  # nodes send whole messages, but a proxy may divide them
-            self._fragments += payload
-            if first & FINAL:
-                message, self._fragments = bytes(self._fragments), bytearray()
-                self._handle(message)
-        elif kind == PING:
-            self._send_control(PONG, payload)
-        elif kind != PONG:  # CLOSE, or a frame that no node sends
-            if kind == CLOSE and int.from_bytes(payload[:2]) == WSCloseCode.POLICY_VIOLATION:
-                self._refusal = payload[2:].decode(errors="replace")
-            self._end()
-
-    # The end
-
-    def _ping_if_idle(self) -> None:
-        if (idle_s := self._loop.time() - self._received_at) < PING_S:
-            self._ping_timer = self._loop.call_later(PING_S - idle_s, self._ping_if_idle)
-        else:
-            self._send_control(PING)
-            self._ping_timer = self._loop.call_later(PING_S / 2, self._check_answered, self.bytes_received)
-
-    def _check_answered(self, bytes_before: int) -> None:
-        if self.bytes_received > bytes_before:
-            self._ping_if_idle()
-        else:
-            self._transport.abort()
-
-    def eof_received(self) -> None:
-        self._end()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._end()
-        self._has_room.set()
-        self._http.connection_lost(exc)
-
-    def _end(self) -> None:
-        """Receive nothing more."""
-        self._has_ended = True
-        self._has_news.set()
-        self._unparsed.clear()
-        self._ping_timer.cancel()
+        received = await self._socket.receive()
+        if received.type is WSMsgType.CLOSE and received.data == WSCloseCode.POLICY_VIOLATION:
+            raise WebSocketFailed(str(received.extra))
+        return received.data if received.type is WSMsgType.BINARY else None
 
     async def abort(self, code: grpc.StatusCode, details: str, /) -> None:
         reason = f"{code.name}: {details}".encode()[:REASON_BYTES_MAX].decode(errors="ignore")
         await self.close(WSCloseCode.POLICY_VIOLATION, reason.encode())
 
     async def close(self, code: int = WSCloseCode.OK, reason: bytes = b"") -> None:
-        """End the connection within CLOSE_S_MAX, also if the peer has stopped reading."""
-        if self._is_open:
-            self.write_now(code.to_bytes(2) + reason, CLOSE)
-            self._has_sent_close = True
+        """End the connection within CLOSE_S_MAX, also if the peer has stopped reading.
+
+        aiohttp must not wait for room here. It does so without a limit, and on a future that it shares with `write`,
+        which a cancelled `write` leaves cancelled.
+        """
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CLOSE_S_MAX):
-                    await self.deliver(lambda _: None)  # closing with unread bytes would discard the unsent ones
                     while self._has_unsent_bytes:  # noqa: ASYNC110 - a transport has no event for this
                         await asyncio.sleep(UNSENT_POLL_S)
+                    await self._socket.close(code=code, message=reason)
         finally:
-            self._end()
             if self._has_unsent_bytes:  # a transport that is merely closed keeps them, and its descriptor
                 self._transport.abort()
             if not self._transport.is_closing():
                 self._transport.close()
+            if self._unfinished_write is not None:
+                self._unfinished_write.cancel()
+            await self._socket.close()  # it can't write any more, and only ends the pings
 
     @property
     def _has_unsent_bytes(self) -> bool:
@@ -321,15 +219,13 @@ class PeerWebSocket(asyncio.Protocol):
         return bool(transport.get_write_buffer_size())
 
 
-def unmasked(payload: bytes, mask: bytes | bytearray) -> bytes:
-    """The payload of a frame without its mask.
-
-    >>> unmasked(bytes.fromhex("7f9f4d5158"), bytes.fromhex("37fa213d"))
-    b'Hello'
-    """
-    size = len(payload)
-    repeated = (mask * (size // len(mask) + 1))[:size]
-    return (int.from_bytes(payload) ^ int.from_bytes(repeated)).to_bytes(size)
+@types.coroutine
+def resume_coroutine(coroutine: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any]:
+    """Goes on with a coroutine whose first step has yielded `awaited`."""
+    with closing(coroutine), suppress(StopIteration):
+        while True:
+            yield awaited
+            awaited = coroutine.send(None)
 
 
 def frame_bytes_max_for(message_bytes_max: int) -> int:
@@ -361,37 +257,36 @@ async def connect(
     kind: str = "",
     frame_bytes_max: int = FRAME_BYTES_MAX,
 ) -> AsyncIterator[PeerWebSocket]:
-    """A WebSocket to the node at this HTTP address, closed when the block ends. Raises WebSocketFailed.
-
-    The acceptor must send the first message, and no other before it has got one. That message may arrive together with
-    the handshake, so aiohttp still reads it.
-    """
+    """A WebSocket to the node at this HTTP address, closed when the block ends. Raises WebSocketFailed."""
     scheme, options = ("https", tls.options) if tls else ("http", {})
     timeout_s = CONNECT_S_MAX * timeout_factor
-    url, params = f"{scheme}://{address}{WEBSOCKET_PATH}", {KIND_PARAMETER: kind} if kind else None
-    async with AsyncExitStack() as opened:
-        try:
-            async with asyncio.timeout(timeout_s):
-                handshake = await client.ws_connect(url, params=params, timeout=ClientWSTimeout(ws_close=0), **options)
-                await opened.enter_async_context(handshake)
-                first = await handshake.receive()
-        except (ClientError, TimeoutError) as error:
-            raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
-        if first.type is not WSMsgType.BINARY:
-            raise WebSocketFailed(first.extra or "the peer closed the connection without a reason")
-        transport = OPENED_TRANSPORT.get()
-        assert transport is not None, "aiohttp makes no WebSocket without one"
-        stream = PeerWebSocket(
-            transport=transport,
-            peer=address,
-            kind=kind,
-            has_tls=tls is not None,
-            is_opener=True,
-            frame_bytes_max=frame_bytes_max,
-        )
-        opened.push_async_callback(stream.close)
-        stream.keep(first.data)
+    try:
+        async with asyncio.timeout(timeout_s):
+            socket = await client.ws_connect(
+                f"{scheme}://{address}{WEBSOCKET_PATH}",
+                params={KIND_PARAMETER: kind} if kind else None,
+                heartbeat=PING_S,
+                autoclose=False,
+                timeout=ClientWSTimeout(ws_close=CLOSE_S_MAX),
+                max_msg_size=frame_bytes_max,
+                **options,
+            )
+    except (ClientError, TimeoutError) as error:
+        raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
+    transport = OPENED_TRANSPORT.get()
+    assert transport is not None, "aiohttp makes no WebSocket without one"
+    stream = PeerWebSocket(
+        socket=socket,
+        transport=transport,
+        peer=address,
+        kind=kind,
+        has_tls=tls is not None,
+        incoming=IncomingBytes(transport=transport, pong=CLIENT_PONG),
+    )
+    try:
         yield stream
+    finally:
+        await stream.close()
 
 
 def websocket_route(
@@ -402,20 +297,22 @@ def websocket_route(
     async def handle(request: web.Request) -> web.StreamResponse:
         if (transport := request.transport) is None:
             raise ConnectionResetError("the caller has gone")
-        handshake = web.WebSocketResponse(compress=False)
-        await handshake.prepare(request)
+        socket = web.WebSocketResponse(
+            heartbeat=PING_S, autoclose=False, timeout=CLOSE_S_MAX, max_msg_size=frame_bytes_max, compress=False
+        )
+        await socket.prepare(request)
         stream = PeerWebSocket(
+            socket=socket,
             transport=transport,
             peer=request.remote or "",
             kind=request.query.get(KIND_PARAMETER, ""),
             has_tls=request.secure,
-            is_opener=False,
-            frame_bytes_max=frame_bytes_max,
+            incoming=IncomingBytes(transport=transport, pong=SERVER_PONG, count_max=OPENING_BYTES_MAX),
         )
         try:
             await serve(stream)
         finally:
             await stream.close()
-        return handshake
+        return socket
 
     return web.get(WEBSOCKET_PATH, handle)

@@ -21,7 +21,7 @@ from ringhold.gossip.cluster_secrets import NotAuthenticated
 from ...state.own_records.starts import ProcessIncarnation
 from ...state.raft.validation import InvalidMessage
 from .peer_websocket import PeerWebSocket
-from .transport import SessionEnded
+from .transport import FrameKind, SessionEnded
 
 STREAM_ERRORS = (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError, ConnectionError)
 """Errors of reads and writes on a stream that has ended.
@@ -38,6 +38,7 @@ STATUS_PREFIX = re.compile(
 """Matches the status code before a message, which says little: even a harmless refusal has PERMISSION_DENIED."""
 
 Message = TypeVar("Message", Frame, RaftFrame, Heartbeat)
+Written_contra = TypeVar("Written_contra", Frame, RaftFrame, Heartbeat, contravariant=True)
 
 
 class ByteStream(Protocol):
@@ -61,44 +62,112 @@ class AcceptedStream(ByteStream, Protocol):
         """End the stream, and send the reason. May raise one of STREAM_ERRORS."""
 
 
+class Stream(Protocol[Written_contra]):
+    """A stream of messages of one kind."""
+
+    async def write(self, message: Written_contra, /) -> None: ...
+    async def read(self) -> object: ...
+
+
+class MessageStream(Generic[Message]):
+    """The messages of a stream of bytes, after the hellos were exchanged."""
+
+    def __init__(self, stream: ByteStream, kind: type[Message]) -> None:
+        self._stream = stream
+        self._kind: type[Message] = kind
+        self.socket = stream if isinstance(stream, PeerWebSocket) else None
+        """The stream if it is a WebSocket, which alone can be written to without waiting."""
+
+    async def write(self, message: Message, /) -> None:
+        await self._stream.write(message.SerializeToString())
+
+    async def read(self) -> Message | None:
+        """The next message; None at the end. Raises one of STREAM_ERRORS."""
+        encoded = await self._stream.read()
+        return self._kind.FromString(encoded) if isinstance(encoded, bytes) else None
+
+
 @dataclass(eq=False, slots=True)
 class PeerStream(Generic[Message]):
-    """A stream of messages of one kind, after the hellos were exchanged. This end is over when `ended` is set.
-
-    It is the `Session` of a stream of frames.
-    """
+    """A stream after the hellos were exchanged. This end is over when `ended` is set."""
 
     kind: type[Message]
     peer_id: str
     incarnation: ProcessIncarnation
-    socket: PeerWebSocket
+    stream: Stream[Message]
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
-    def bytes_received(self) -> int:
-        return self.socket.bytes_received
 
-    async def send(self, message: Message, /) -> None:
+class StreamSession(Generic[FrameKind]):
+    def __init__(self, stream: PeerStream[FrameKind]) -> None:
+        self._stream: PeerStream[FrameKind] = stream
+        self._socket = stream.stream.socket if isinstance(stream.stream, MessageStream) else None
+
+    @property
+    def peer_id(self) -> str:
+        return self._stream.peer_id
+
+    def bytes_received(self) -> int:
+        return 0 if self._socket is None else self._socket.incoming.count
+
+    async def send(self, frame: FrameKind, /) -> None:
         try:
-            await self.socket.write(message.SerializeToString())
-        except ConnectionError as error:
+            await self._stream.stream.write(frame)
+        except STREAM_ERRORS as error:
             raise SessionEnded(str(error)) from error
 
     @property
     def is_writable(self) -> bool:
-        return self.socket.is_writable
+        return self._socket is not None and self._socket.is_writable
 
-    def send_now(self, message: Message, /) -> None:
-        self.socket.write_now(message.SerializeToString())
-
-    def decode(self, encoded: bytes) -> Message:
-        """Raises InvalidMessage."""
-        try:
-            return self.kind.FromString(encoded)
-        except DecodeError as error:
-            raise InvalidMessage(f"it is not a {self.kind.__name__}") from error
+    def send_now(self, frame: FrameKind, /) -> None:
+        assert self._socket is not None
+        self._socket.write_now(frame.SerializeToString())
 
     def close(self) -> None:
-        self.ended.set()
+        self._stream.ended.set()
+
+
+class HeartbeatSender:
+    """Sends heartbeats over a stream. While one is being sent, only the newest of the others is kept."""
+
+    def __init__(self, stream: PeerStream[Heartbeat]) -> None:
+        self._stream = stream
+        self._socket = stream.stream.socket if isinstance(stream.stream, MessageStream) else None
+        self._newest = Heartbeat()
+        self._has_heartbeat = asyncio.Event()
+
+    def put(self, heartbeat: Heartbeat) -> None:
+        """Send this heartbeat next. Replaces one that was not sent yet."""
+        is_next = not self._has_heartbeat.is_set() and not self._stream.ended.is_set()
+        if is_next and self._socket is not None and self._socket.is_writable:
+            self._socket.write_now(heartbeat.SerializeToString())
+            return
+        self._newest = heartbeat
+        self._has_heartbeat.set()
+
+    async def run(self) -> None:
+        """Send until the stream ends."""
+        try:
+            while True:
+                await self._has_heartbeat.wait()
+                self._has_heartbeat.clear()
+                if self._stream.ended.is_set():
+                    return
+                await self._stream.stream.write(self._newest)
+        except STREAM_ERRORS:
+            self._stream.ended.set()
+
+
+async def read_message(stream: Stream[Message], kind: type[Message]) -> Message | None:
+    """The next message; None if the stream has ended or failed. Raises InvalidMessage if it can't be decoded."""
+    try:
+        message = await stream.read()
+    except STREAM_ERRORS:
+        return None
+    except DecodeError as error:
+        raise InvalidMessage(f"it is not a {kind.__name__}") from error
+    return message if isinstance(message, kind) else None
 
 
 async def wait_for_end(tether: ByteStream) -> None:

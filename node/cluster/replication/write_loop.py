@@ -78,6 +78,10 @@ INTERVAL_S_MAX = 0.01
 PAUSE_S_MIN = 0.0005
 """A shorter rest of the interval is skipped, because the event loop rounds each pause up to a millisecond."""
 
+IDLE_ITERATIONS = 2
+"""Under load, a group commit begins after this many iterations of the event loop without new work. Handling a frame
+takes two."""
+
 BACKLOG_ADMITTED_MAX = 0.5
 """With a higher backlog of compactions (`Engine.compaction_backlog`), leaders refuse new commands. Raising it: more of
 a burst is accepted, with less room for the entries of other nodes' groups."""
@@ -204,7 +208,7 @@ class WriteLoop:
                 # A single command is written at once. Under load, it pays to let more work arrive first.
                 is_busy = self._admission.pending_commands > 1 or len(self._to_write) > 1 or len(self._to_apply) > 1
                 if is_busy:
-                    await coalesce(self._count_work)
+                    await coalesce(self._count_work, IDLE_ITERATIONS)
                     await self._wait_for_pace(last_began_at)
                     self._finish_sync()
 

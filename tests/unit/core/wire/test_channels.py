@@ -160,7 +160,6 @@ async def test_both_ends_of_a_raft_websocket_detect_a_dead_connection(monkeypatc
     ended = asyncio.Event()
 
     async def live(accepted: PeerWebSocket) -> None:
-        await accepted.write(b"ready")
         assert await accepted.read() is None
         ended.set()
 
@@ -172,7 +171,6 @@ async def test_both_ends_of_a_raft_websocket_detect_a_dead_connection(monkeypatc
             make_client_session() as client,
             connect(client, f"127.0.0.1:{relay.port}") as dialling,
         ):
-            assert await dialling.read() == b"ready"
             relay.is_silent = True
             assert await dialling.read() is None
             await ended.wait()

@@ -36,6 +36,7 @@ MAY_FINISH = {
     "node/state/statemachine/cost.py: counting": "passes the work on",
     "node/state/reading/filtered_queries.py: test": "passes the work on",
     "node/state/reading/queries.py: projected": "passes the work on",
+    "node/cluster/peers/peer_websocket.py: ": "runs a coroutine of aiohttp",
     "node/server/http2/header_frames.py: _continue_block": "reads one piece of a connection's input",
     "node/upgrade/": "runs while the node is stopped",
 }

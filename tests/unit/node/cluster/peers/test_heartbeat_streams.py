@@ -1,12 +1,14 @@
 """Heartbeats between nodes over real sockets."""
 
+import asyncio
+
 import pytest
 from support.network_peers import connect_all, exchange_heartbeats, has_heartbeat_stream, peers, start, wait_for
+from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.state.raft.clock_readings import encode_readings
-
-PADDING = encode_readings([(1, 1, 1, 1)] * 1_000)
+from ringhold.node.cluster.peers.incarnations import ProcessIncarnation
+from ringhold.node.cluster.peers.streams import HeartbeatSender, PeerStream
 
 
 async def test_both_nodes_send_heartbeats() -> None:
@@ -18,20 +20,39 @@ async def test_both_nodes_send_heartbeats() -> None:
         assert c.raft.heartbeats == []
 
 
-@pytest.mark.long
-async def test_heartbeats_do_not_pile_up_for_a_peer_that_reads_nothing() -> None:
-    """They are dropped, and the peer gets a new one when it reads again."""
-    async with peers("a", "b") as (a, b):
-        connect_all(a, b)
-        await exchange_heartbeats(a, b)
-        sending, receiving = a.transport._heartbeat_streams["b"], b.transport._heartbeat_streams["a"]
-        receiving.socket._transport.pause_reading()
-        while sending.is_writable:
-            a.transport.send_heartbeat("b", Heartbeat(number=2, generation=1, clock_readings=PADDING))
-        a.transport.send_heartbeat("b", Heartbeat(number=3, generation=1))
-        receiving.socket._transport.resume_reading()
-        await exchange_heartbeats(a, b, number=4)
-        assert {number for _, number in b.raft.heartbeats} == {1, 2, 4}
+class SlowStream:
+    """Accepts heartbeats while `accepts` is set."""
+
+    def __init__(self) -> None:
+        self.sent: list[int] = []
+        self.started = 0
+        self.accepts = asyncio.Event()
+
+    async def write(self, message: Heartbeat, /) -> None:
+        self.started += 1
+        await self.accepts.wait()
+        self.sent.append(message.number)
+
+    async def read(self) -> object:
+        raise AssertionError("heartbeats are only sent here")
+
+
+@virtual_time
+async def test_only_the_newest_unsent_heartbeat_is_kept() -> None:
+    """A slow peer receives the newest one next."""
+    stream = SlowStream()
+    sender = HeartbeatSender(PeerStream(Heartbeat, "b", ProcessIncarnation(1, 0), stream))
+    sending = asyncio.ensure_future(sender.run())
+    sender.put(Heartbeat(number=1, generation=1))
+    await run_ready_tasks()
+    for number in (2, 3, 4):
+        sender.put(Heartbeat(number=number))
+    stream.accepts.set()
+    await run_ready_tasks()
+    sender.put(Heartbeat(number=5))
+    await run_ready_tasks()
+    assert stream.sent == [1, 4, 5]
+    sending.cancel()
 
 
 async def test_a_heartbeat_without_a_stream_is_dropped() -> None:

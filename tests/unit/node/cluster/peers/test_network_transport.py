@@ -32,7 +32,6 @@ from support.polling import poll_until
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame
 from ringhold.node.cluster.peers import network_transport, peer_websocket
 from ringhold.node.cluster.peers.incarnations import Incarnations, ProcessIncarnation
-from ringhold.node.cluster.peers.network_transport import NetworkTransport
 from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer, peer_service
 from ringhold.node.cluster.peers.peer_websocket import (
     FRAME_BYTES_MAX,
@@ -365,6 +364,7 @@ async def test_websockets_carry_all_streams_and_end_with_their_tethers() -> None
     async with peers("a", "b") as (a, b):
         connect_all(a, b)
         await wait_for(lambda: all(is_up(peer, kind) for peer in (a, b) for kind in KINDS))
+        assert all(stream.stream.socket for peer in (a, b) for stream in peer.transport._streams)
         await b.server.stop(0)
         await wait_for(lambda: not any(is_up(peer, kind) for peer in (a, b) for kind in (Frame, Heartbeat)))
         assert not b.transport._tethers
@@ -592,7 +592,7 @@ async def test_a_transport_stops_even_if_a_call_swallows_the_cancellation(
         with suppress(asyncio.CancelledError):
             await asyncio.Event().wait()
 
-    monkeypatch.setattr(NetworkTransport, "_run_stream", swallowing)
+    monkeypatch.setattr(network_transport, "read_message", swallowing)
     async with peers("a", "b") as (a, b):
         connect_all(a, b)
         await wait_for(lambda: len(reading) >= len(KINDS))
