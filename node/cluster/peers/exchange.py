@@ -76,6 +76,8 @@ class Exchange:
         self._last_id = 0
         self._to_flush: dict[RequestQueue, None] = {}
         """The queues that have got messages since the last `flush`, as an ordered set."""
+        self._answering: RequestQueue | None = None
+        """The queue whose frame is being served. Its replies leave at the end of that, and need no flush."""
         self.queues = SendQueues[RequestQueue](
             name="frames", supervisor=supervisor, on_session_ended=lambda queue: self.session_ended(queue.session)
         )
@@ -199,6 +201,7 @@ class Exchange:
         queue.accept_replies(frame)
 
         # Packed calls are served first. Those that would have to wait come back as ordinary requests.
+        self._answering = queue
         requests = frame.requests[:]
         if frame.HasField("reads"):
             requests += self._serve_packed_reads(queue, frame.reads)
@@ -212,7 +215,8 @@ class Exchange:
             self._serve_requests(queue, now)
             if len(queue.unserved) > self._config.unsent_replies_max:
                 self.queues.disconnect_slow_peer(queue)
-        if queue.replies:  # those that the server had at once need not wait for a flush
+        self._answering = None
+        if queue.replies:
             self._send_now(queue)
 
     def _serve_requests(self, queue: RequestQueue, now: float) -> None:
@@ -246,7 +250,7 @@ class Exchange:
         queue.replies.append(reply)
         queue.reply_sizes.append(size)
         queue.reply_bytes += size
-        if queue not in self._to_flush:
+        if queue is not self._answering and queue not in self._to_flush:
             self._send_soon(queue)
 
     def _has_room_for_large_reply(self, queue: RequestQueue) -> bool:
