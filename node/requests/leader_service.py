@@ -82,7 +82,7 @@ PACKED_OUTCOME_BYTES_MAX = 1024
 class LeaderSide:
     """Builds what serves the groups that this node leads. None of it sends a request to another node.
 
-    Other gateways reach it through `service` and the node's peer handlers. This node's gateway calls it directly.
+    Gateways reach it through `service` and the node's peer handlers. This node's gateway calls `queries` directly.
     """
 
     def __init__(

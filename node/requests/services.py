@@ -94,17 +94,14 @@ class RequestServices:
             engine=replica_set.engine,
             topology=topology,
         )
-        self.usage = UsageCounts(
-            router=router, pages=leader.usage_pages, topology=topology, limits=limits, supervisor=supervisor
-        )
-        feed = ChangeFeed(router=router, local_history=leader.history, supervisor=supervisor, rng=rng)
+        self.usage = UsageCounts(router=router, topology=topology, limits=limits, supervisor=supervisor)
+        feed = ChangeFeed(router=router, supervisor=supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=planner, topology=topology, limits=limits, rng=rng)
 
         self.gateway = Gateway(
             router=router,
             submitter=self.submitter,
             coordinator=coordinator,
-            observers=leader.observers,
             scatter_gather=scatter_gather,
             planner=planner,
             pipeline=Pipeline(scatter_gather=scatter_gather, local_claims=self.local_claims),

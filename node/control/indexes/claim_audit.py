@@ -7,7 +7,7 @@ protected, and two records may have it. docs/internals/transactions.md#unique-in
 record. A transaction then locks these *doubtful* ones, restores missing claims and reports duplicates.
 """
 
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing, closing, suppress
 from typing import NamedTuple
 
@@ -61,7 +61,7 @@ class ClaimLookup:
         by_group = self._unconfirmed_here(held, [group_of_claim(entry, partitions) for entry, _ in held])
         if not by_group:
             return []
-        question = _ClaimsQuestion(router=self._router, by_group=by_group, serve=self.serve)
+        question = _ClaimsQuestion(router=self._router, by_group=by_group)
         if await ask_leaders(question, sorted(by_group), deadline=deadline, retry_until=deadline):
             raise error_for(Reason.NO_QUORUM, "a partition with claims has not answered")
         return sorted(question.doubtful)
@@ -104,19 +104,13 @@ def is_confirmed(stored_claim: bytes | None, key: bytes) -> bool:
 
 
 class _ClaimsQuestion(Question):
-    def __init__(
-        self, *, router: Router, by_group: dict[int, list[HeldEntry]], serve: Callable[[Request], Reply]
-    ) -> None:
+    def __init__(self, *, router: Router, by_group: dict[int, list[HeldEntry]]) -> None:
         super().__init__(router)
         self.doubtful: set[HeldEntry] = set()
         self._by_group = by_group
-        self._serve = serve
 
     def _held_in(self, groups: Sequence[int]) -> list[HeldEntry]:
         return [each for group in groups for each in self._by_group[group]]
-
-    async def ask_here(self, groups: Sequence[int]) -> Refusals:
-        return self.take(self.router.node_id, groups, self._serve(self.request(groups)))
 
     def request(self, groups: Sequence[int]) -> Request:
         held = self._held_in(groups)

@@ -59,7 +59,6 @@ from ..router.records import fill_record, get_response, header_of, is_stale, not
 from ..router.response_memory import ResponseMemory
 from ..router.router import Router
 from ..transactions.coordinator import Coordinator
-from ..transactions.observers import Observers
 from ..transactions.plans import plan_across_shards, plan_transaction
 from ..transactions.turns import TransactionTurns
 from ..transactions.validation import Validation
@@ -106,7 +105,6 @@ class Gateway:
         router: Router,
         submitter: Submitter,
         coordinator: Coordinator,
-        observers: Observers,
         scatter_gather: ScatterGather,
         planner: Planner,
         pipeline: Pipeline,
@@ -116,7 +114,7 @@ class Gateway:
         limits: Limits,
         rng: random.Random,
     ) -> None:
-        self.router, self.submitter, self.coordinator, self._observers = router, submitter, coordinator, observers
+        self.router, self.submitter, self.coordinator = router, submitter, coordinator
         self._scatter_gather, self._planner, self._pipeline = scatter_gather, planner, pipeline
         self.usage, self.watches = usage, watches
         self._topology, self.limits, self._rng = topology, limits, rng
@@ -267,7 +265,6 @@ class Gateway:
             conditions = unlocked_conditions(request)
             validation = Validation(
                 router=self.router,
-                observers=self._observers,
                 reads=reads,
                 conditions=conditions or (),
                 partitions=self._topology().partitions,

@@ -67,16 +67,12 @@ class Question(ABC):
         self.router = router
 
     @abstractmethod
-    async def ask_here(self, groups: Sequence[int]) -> Refusals:
-        """Ask this node, and keep its answer."""
-
-    @abstractmethod
     def request(self, groups: Sequence[int]) -> Request:
-        """The request for another node."""
+        """The request for one node."""
 
     @abstractmethod
     def take(self, node: str, groups: Sequence[int], reply: Reply, /) -> Refusals:
-        """Keep the answer of another node."""
+        """Keep the answer of a node."""
 
     def fail(self, _node: str, groups: Sequence[int], _error: Exception, /) -> Refusals:
         """Handle a node that has not answered. Raising the error ends the question."""
@@ -111,12 +107,9 @@ async def ask_node(
     """
     router = question.router
     try:
-        if node == router.node_id:
-            refusals = await question.ask_here(groups)
-        else:
-            request = router.timings.prepare(question.request(groups), deadline)
-            reply = await router.request(node, groups[0], request, timeout_s, deadline, led=groups)
-            refusals = question.take(node, groups, reply)
+        request = router.timings.prepare(question.request(groups), deadline)
+        reply = await router.request(node, groups[0], request, timeout_s, deadline, led=groups)
+        refusals = question.take(node, groups, reply)
     except PEER_ERRORS as error:
         refusals = question.fail(node, groups, error)
     router.record_refusals(node, refusals)

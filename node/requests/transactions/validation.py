@@ -27,7 +27,7 @@ from ...state.statemachine.range_checks import DIGEST_BYTES, combine_digests
 from ..router.failures import PEER_ERRORS, UNANSWERED
 from ..router.router import Router
 from ..router.scatter import Question, Refusals, ask_leaders
-from .observers import Observers, groups_of_read
+from .observers import groups_of_read
 from .plans import group_of_key
 
 VALIDATIONS_MAX = 3
@@ -54,7 +54,6 @@ class Validation(Question):
         self,
         *,
         router: Router,
-        observers: Observers,
         reads: Sequence[ReadRanges],
         conditions: Sequence[tuple[bytes, Condition]],
         partitions: int,
@@ -62,7 +61,6 @@ class Validation(Question):
     ) -> None:
         super().__init__(router)
         self.has_failed = False
-        self._observers = observers
         self._reads = reads
         self._tokens = [encode_read_token(each) for each in reads]
         self._conditions = [(group_of_key(key, partitions), key, condition) for key, condition in conditions]
@@ -105,8 +103,6 @@ class Validation(Question):
     async def _confirm_at(self, observation: Observation, attempt: bytes) -> "Confirmation":
         router, (node, groups, reply) = self.router, observation
         request = ConfirmRequest(observer=reply.observer, attempt=attempt)
-        if node == router.node_id:
-            return await self._observers.confirm(request)
         timeout_s = router.retry_policy.timeout_s(self._deadline, self._unconfirmed)
         try:
             answer = await router.request(
@@ -130,10 +126,6 @@ class Validation(Question):
         )
 
     # The first round as a `Question`
-
-    async def ask_here(self, groups: Sequence[int]) -> Refusals:
-        reply = await self._observers.observe(self.request(groups).observe)
-        return self.take(self.router.node_id, groups, Reply(observe=reply))
 
     def request(self, groups: Sequence[int]) -> Request:
         keys = [key for _, key, _ in self._conditions]

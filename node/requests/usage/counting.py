@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 from ringhold.api.errors import DataLoss
 from ringhold.api.limits import MIB
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, UsagePage, UsageReply, UsageRequest
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, UsagePage, UsageRequest
 from ringhold.api.proto.ringhold.v1.usage_pb2 import PrefixUsage
 
 from ...base.runtime.event_loop import next_slice
 from ..router.router import Router
 from ..router.scatter import Question, Refusals, ask_leaders
-from .pages import GROUPS_PER_REQUEST_MAX, PAGE_ROWS_MAX, UsagePages
+from .pages import GROUPS_PER_REQUEST_MAX, PAGE_ROWS_MAX
 from .tree import Levels, PrefixTree
 
 PAGES_BYTES_MAX = 4 * MIB
@@ -41,11 +41,10 @@ class TreeSpec(NamedTuple):
 class TreeCount:
     """One count of a tree. `records` is the number counted so far. Raises InvalidRequest."""
 
-    def __init__(self, *, spec: TreeSpec, router: Router, pages: UsagePages) -> None:
+    def __init__(self, *, spec: TreeSpec, router: Router) -> None:
         self.spec = spec
         self.records = 0
         self._router = router
-        self._pages = pages
         self._levels = Levels(root=spec.root, separators=spec.separators, depth=spec.depth)
         self._round: PageRound | None = None
 
@@ -88,7 +87,7 @@ class TreeCount:
             depth=spec.depth,
             prefix_bytes_max=PAGES_BYTES_MAX // len(spec.groups),
         )
-        self._round = PageRound(router=self._router, pages=self._pages, template=template, starts=starts)
+        self._round = PageRound(router=self._router, template=template, starts=starts)
         missing = list(starts)
         while missing:
             if not is_wanted():
@@ -107,18 +106,12 @@ class TreeCount:
 class PageRound(Question):
     """Asks for one page of each group, from its key in `starts`. `failed` has the groups whose last attempt failed."""
 
-    def __init__(
-        self, *, router: Router, pages: UsagePages, template: UsageRequest, starts: Mapping[int, bytes]
-    ) -> None:
+    def __init__(self, *, router: Router, template: UsageRequest, starts: Mapping[int, bytes]) -> None:
         super().__init__(router)
         self.answers: list[UsagePage] = []
         self.failed: set[int] = set()
-        self._pages = pages
         self._template = template
         self._starts = starts
-
-    async def ask_here(self, groups: Sequence[int]) -> Refusals:
-        return self._keep(groups, await self._pages.read(self.request(groups).usage))
 
     def request(self, groups: Sequence[int]) -> Request:
         request = Request(usage=self._template)
@@ -126,19 +119,17 @@ class PageRound(Question):
         request.usage.starts.extend([self._starts[group] for group in groups])
         return request
 
-    def take(self, _node: str, groups: Sequence[int], reply: Reply, /) -> Refusals:
-        return self._keep(groups, reply.usage)
-
     def fail(self, _node: str, groups: Sequence[int], error: Exception, /) -> Refusals:
         if isinstance(error, DataLoss):
             raise error
         self.failed.update(groups)
         return dict.fromkeys(groups)
 
-    def _keep(self, groups: Sequence[int], reply: UsageReply) -> Refusals:
+    def take(self, _node: str, groups: Sequence[int], reply: Reply, /) -> Refusals:
+        usage = reply.usage
         refusals: dict[int, str | None] = dict.fromkeys(groups)
-        refusals.update((group, hint) for group, hint in zip(groups, reply.leader_hints, strict=False) if hint)
-        for page in reply.pages:
+        refusals.update((group, hint) for group, hint in zip(groups, usage.leader_hints, strict=False) if hint)
+        for page in usage.pages:
             if page.group in refusals and self._is_valid(page):
                 del refusals[page.group]
                 self.answers.append(page)

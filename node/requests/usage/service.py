@@ -19,7 +19,6 @@ from ..query.execution.scan_pages import check_selection, selected_groups
 from ..router.records import incomplete_error
 from ..router.router import Router
 from .counting import TreeCount, TreeSpec
-from .pages import UsagePages
 from .tree import DEPTH_DEFAULT, SEPARATORS_DEFAULT, check_shape, checked_limit
 
 RUNNING_MAX = 4
@@ -56,15 +55,8 @@ class SharedCount:
 
 class UsageCounts:
     def __init__(
-        self,
-        *,
-        router: Router,
-        pages: UsagePages,
-        topology: Callable[[], Topology],
-        limits: Limits,
-        supervisor: Supervisor,
+        self, *, router: Router, topology: Callable[[], Topology], limits: Limits, supervisor: Supervisor
     ) -> None:
-        self.pages = pages
         self._router = router
         self._clock = router.clock
         self._topology = topology
@@ -134,7 +126,7 @@ class UsageCounts:
             self._make_room(own, now)
         if len(self._running) >= RUNNING_MAX:
             self._make_room(self._running, now)
-        shared = SharedCount(TreeCount(spec=spec, router=self._router, pages=self.pages), count_id, user, now, now)
+        shared = SharedCount(TreeCount(spec=spec, router=self._router), count_id, user, now, now)
         self._running.append(shared)
         failure = error_for(Reason.UNKNOWN, "the node failed to count; its log has the error")
         self._supervisor.spawn_request("usage_count", self._run(shared), lambda: self._end(shared, failure))

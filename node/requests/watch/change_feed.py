@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from math import inf
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Reply, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryRequest, Reply, Request
 
 from ...base.runtime.event_loop import next_slice
 from ...base.runtime.slices import Slice
@@ -17,7 +17,7 @@ from ...base.runtime.supervisor import Supervisor
 from ...state.statemachine.history import decode_change
 from ..router.router import Router
 from ..router.scatter import Question, Refusals, ask_leaders, ask_node, by_leader
-from .local_history import REPLY_BYTES_MAX, WAIT_S, LocalHistory
+from .local_history import REPLY_BYTES_MAX, WAIT_S
 from .positions import PAGE_BYTES_MAX, GroupChanges, Positions
 from .selections import Watcher
 
@@ -56,37 +56,28 @@ class HistoryQuestion(Question):
         after = [self._after[group] for group in groups] if self._after else ()
         return Request(history=HistoryRequest(groups=groups, after=after, wait=self.wait))
 
-    async def ask_here(self, groups: Sequence[int]) -> Refusals:
-        return self._add(groups, await self._feed.local_history.read(self.request(groups).history))
-
     def take(self, _node: str, groups: Sequence[int], reply: Reply) -> Refusals:
-        return self._add(groups, reply.history)
-
-    def _add(self, groups: Sequence[int], reply: HistoryReply) -> Refusals:
-        asked = set(groups)
+        asked, history = set(groups), reply.history
         try:
             self.answers |= {
                 each.group: changes_of(each, self._after.get(each.group, each.revision))
-                for each in reply.groups
+                for each in history.groups
                 if each.group in asked
             }
         except ValueError:  # nothing of such a reply is used
             self._feed.invalid_replies += 1
         else:
-            for each in reply.groups:
+            for each in history.groups:
                 if each.catalogs_adopted and each.group in asked:
                     self._feed.note_catalog(each.group, each.catalogs_adopted)
-        return {group: reply.leader_hints.get(group) or None for group in groups if group not in self.answers}
+        return {group: history.leader_hints.get(group) or None for group in groups if group not in self.answers}
 
 
 class ChangeFeed:
     """Extends the *tails* (recent changes) of all groups watched through this node. It has no task without any."""
 
-    def __init__(
-        self, *, router: Router, local_history: LocalHistory, supervisor: Supervisor, rng: random.Random
-    ) -> None:
+    def __init__(self, *, router: Router, supervisor: Supervisor, rng: random.Random) -> None:
         self.router = router
-        self.local_history = local_history
         self._supervisor = supervisor
         self._clock = router.clock
         self._rng = rng
@@ -184,7 +175,7 @@ def size_of(answers: Mapping[int, GroupChanges]) -> int:
 
 
 def changes_of(answer: GroupHistory, after: int) -> GroupChanges:
-    """Decode another node's answer. Raises ValueError if it can't be read, or its numbers contradict each other."""
+    """Decode a leader's answer. Raises ValueError if it can't be read, or its numbers contradict each other."""
     if answer.compacted > answer.revision or len(answer.changes) > max(0, answer.revision - after):
         raise ValueError("the changes do not fit the revisions")
     changes = list(map(decode_change, answer.changes))
