@@ -6,8 +6,8 @@ the run must not write what it knows only from such a read. A second client may 
 so that a function which conflicts with them in every run fails instead of repeating them.
 
 Only proven conflicts count. Rejected writes and `touch` change nothing, and an `if_absent` write before the function
-reads its key is not repeated. A write that creates a new match of an index query is noticed one run later, and may be
-missed if the query has examined more than 1,000 records.
+reads its key takes effect only once. A write that creates a new match of an index query is noticed one run later, and
+may be missed if the query has examined more than 1,000 records.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -363,7 +363,7 @@ class AsyncCollectionIndexes:
         """Refuses a key without a tag if the records are in shards. A model's indexes have already shown that.
 
         The records count as sharded if the first and the last are tagged with the value of the same top-level field.
-        The check passes if the cluster does not answer within LISTING_TIMEOUT_S, and a client does not repeat it.
+        The check passes if the cluster does not answer the sampler in time, and a client does not repeat it.
         """
         keys, history = self._keys, self._sender.check_history
         if self._known_to_exist or (subject := ("unsharded", keys.prefix)) in history.passed:

@@ -3,9 +3,8 @@
 That takes an index that covers the filter (planning/covered_filters.py), which depends on the kinds of values that its
 records have had. Only the leader knows those. The result is the same either way (P19), so leaders need not agree.
 
-An aggregate needs an index that has its field with the same options, and that field must be scalar
-(statemachine/scalar_fields.py). A partition still reads all its matches while it has expired records that are not yet
-removed, or if it has more than 400,000 entries to read.
+A partition still reads all matches of an aggregate while it has expired records that are not yet removed, or if its
+entries would take longer than a page of records (reading/index_ends.py).
 """
 
 from collections.abc import Sequence
