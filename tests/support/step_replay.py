@@ -40,7 +40,9 @@ class RecordingReplica:
         room = BuildRoom({} if quota_share is None else {Quota(b"k", 1): quota_share})
         index = load_copy(self.engine, GROUP).unfinished
         step = finished(next_step(self.engine, GROUP, self.machine.state.catalog_stamp, index, room))
-        self._record(("make_step", quota_share), step.SerializeToString(), room.added, room.is_spent)
+        # The last release lacks this field, and its replicas ignore it.
+        shared = IndexStep(**{field.name: value for field, value in step.ListFields() if field.name != "ended_scalars"})
+        self._record(("make_step", quota_share), shared.SerializeToString(), room.added, room.is_spent)
         return step
 
     def _record(self, call: tuple, *results: object) -> None:

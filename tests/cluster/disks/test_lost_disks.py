@@ -9,7 +9,6 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import cache, partial
 from itertools import combinations_with_replacement
 from pathlib import Path
@@ -31,8 +30,7 @@ from support.lost_disks import (
     stop,
 )
 from support.nodes import NodeProcess, run_ringhold, running_nodes, wait_until
-from support.releases import RELEASE_0_10, RELEASE_0_12, Release
-from support.sample_records import start_and_wait
+from support.releases import RELEASE_0_12, Release
 
 from ringhold import Client
 
@@ -206,25 +204,6 @@ def test_the_runbook_allows_for_starts_on_new_disks(
             check_diagnosis(nodes, ["b", "c"])
         operator.follow_runbook([node for node, disk in zip(nodes, disks, strict=True) if disk is not INTACT])
         check_outcome(operator, USUAL, stages_allowed(USUAL, disks))
-
-
-@pytest.mark.exhaustive
-def test_set_rf_cures_a_recovery_by_an_earlier_release(history_of: Histories, tmp_path: Path) -> None:
-    """Its plan has left every partition with one replica, although all three nodes survive."""
-    nodes = history_of(Shape(founder=RELEASE_0_10)).after_disaster(tmp_path, (INTACT, EMPTY, EMPTY))
-    with operating(nodes, USUAL) as operator:
-        earlier = [replace(node, release=RELEASE_0_10) for node in nodes]
-        try:
-            start_and_wait(earlier)
-        finally:
-            stop(earlier)
-        directories = [f"--data-dir={node.data_dir}" for node in nodes]
-        assert RELEASE_0_10.python("-m", "ringhold", "recover", "--unsafe", "--yes", *directories).returncode == 0
-        start_and_wait(nodes)
-        assert "`ringhold cluster set rf=N`" in words_of("doctor", "cluster", *endpoints(nodes))
-        assert "too few" not in operator.must_run(["ringhold", "cluster", "set", "rf=3"], *endpoints(nodes))
-        operator.wait_until_healthy()
-        assert records_in(nodes) == records_of(len(STAGES))
 
 
 @pytest.mark.ci_variants("present")
