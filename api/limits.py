@@ -4,11 +4,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..core.wire.commands import COMMAND_NUMBER_BYTES_MAX
 from .errors import InvalidRequest, Reason, format_key
 
 KIB = 1024
 MIB = 1024 * KIB
+
+COMMAND_NUMBER_BYTES_MAX = 4
+"""The suffix that `command_id` in core/wire/commands.py adds to a request_id: a slash and at most three digits."""
 
 TTL_MS_MAX = 100 * 365 * 24 * 3600 * 1000
 """100 years. It is no setting, because all replicas must accept the same commands."""
@@ -104,7 +106,7 @@ class Limits:
             )
 
     def check_resolvable(self, request_id: bytes, anchor: int) -> None:
-        """Checks the request_id and anchor of a Resolve. The id may have the suffix of wire/commands.py."""
+        """Checks the request_id and anchor of a Resolve. The id may have the suffix of a command."""
         if not request_id:
             raise InvalidRequest(Reason.REQUEST_ID_EMPTY, "the request_id of the mutation to resolve is missing")
         limit = self.request_id_bytes_max + COMMAND_NUMBER_BYTES_MAX

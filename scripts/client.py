@@ -31,7 +31,7 @@ NO_TRUTH = 'raise TypeError("the results are not fetched yet: write `if await re
 CLIENT_PHRASES = {
     "A client for asyncio. The tasks of an event loop can": "A client for programs with threads. Threads can",
     "# `make client` adds `mapping` here. The methods of a dictionary can only block.": MAPPING,
-    "from .view import": "from .mapping import RecordMapping\nfrom .view import",
+    "from .view import AsyncView": "from .mapping import RecordMapping\nfrom .view import AsyncView",
 }
 PHRASES = {
     SOURCE.name: CLIENT_PHRASES,
@@ -63,6 +63,7 @@ CLASSES = (
     "Diagnostics",
     "Election",
     "Iterator",
+    "JsonSpace",
     "KeySpace",
     "Lock",
     "Lookup",

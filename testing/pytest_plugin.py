@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from ..core.host.redirects import OTHER_CLUSTER, REDIRECTS, Inheritance, RedirectTarget
+from ringhold.api.connecting.redirects import OTHER_CLUSTER, REDIRECTS, Inheritance, RedirectTarget
 
 if TYPE_CHECKING:
     from ..api.client import Client

@@ -182,6 +182,7 @@ IN_PRODUCT = [
             "api/backup/",
             "api/bulk/",
             "api/client/",
+            "api/connecting/",
             "integrations/limits.py",  # limits counts by the wall clock
             "node/local/",
         ),
@@ -298,7 +299,7 @@ def test_reasons_are_members_of_the_enum() -> None:
     homonyms = {
         "api/errors.py",
         "api/views/moves.py",
-        "api/client/_core/declared_indexes.py",
+        "core/wire/declared_indexes.py",
         "node/control/admin/cluster_health.py",
         "node/control/admin/health_advice.py",
     }
@@ -478,7 +479,7 @@ EXTENDS_ASYNCIO = {
 """The first has a fallback. Tests with TLS cover the others."""
 USES_OWN_INTERNALS = {
     "core/language/aggregates/results.py",
-    "core/host/redirects.py",
+    "api/connecting/redirects.py",
     "core/wire/status.py",
     "api/backup/restore_plans.py",
     "api/backup/restoring.py",

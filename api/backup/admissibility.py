@@ -15,8 +15,8 @@ from ...core.language.indexes.index_derivation import Deriver, NotIndexable, che
 from ...core.language.indexes.index_values import COMPOUND, split_fields, without_directions
 from ...core.language.indexes.prefix_table import PrefixTable
 from ...core.wire.commands import NEW_UNIQUE_VALUES_MAX
+from ...core.wire.declared_indexes import definition_of
 from ..client import AnyOf, Client, DeclaredIndex
-from ..client._core.declared_indexes import definition_of
 from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord
 from .contents import ArchivedIndex

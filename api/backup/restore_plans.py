@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from ...core.language.arguments import to_bytes
 from ...core.language.indexes.index_definitions import SIGNED_RULES, without_sign
+from ...core.language.keys import ends_in_word
+from ...core.wire.declared_indexes import definition_of
 from ...core.wire.restore_positions import RestorePosition, position_in
 from ...ring.access import AccessOperation, Right
 from ...ring.hashing import hashed_part
 from ..client import Client, DeclaredIndex
 from ..client._blocking.paging import names_with_entries
 from ..client._blocking.sender import sender_of
-from ..client._core.call_rules import ends_in_word
-from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, format_key
 from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
 from .chains import BackupChain

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
+from ...core.wire.access_requests import rules_of
 from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules, InvalidAccessRules
 from ..client import AccessList, Client
-from ..client._core.access import rules_of
 from .errors import RestoreRefused
 
 

@@ -15,11 +15,11 @@ from threading import Lock
 from ...core.language.indexes.index_definitions import why_outdated
 from ...core.wire.changes import OPERATIONS_MAX
 from ...core.wire.commands import REQUEST_ID_BYTES
+from ...core.wire.declared_indexes import definition_of
 from ...ring.access import User
 from ..client import Client
 from ..client._blocking.paging import names_with_entries
 from ..client._blocking.sender import sender_of
-from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, RingholdError, format_key
 from .admissibility import check_no_rebuild
 from .batch_writer import BatchWriter

@@ -14,8 +14,8 @@ from threading import Thread
 from typing import TYPE_CHECKING
 
 from ...core.text.addresses import parse_address
-from ...core.text.connection_failures import CANNOT_CONNECT, IS_HTTP_PORT, REFUSES_CONNECTIONS, endpoint_advice
-from ...core.wire.dialer import Dialer
+from ..connecting.connection_failures import CANNOT_CONNECT, IS_HTTP_PORT, REFUSES_CONNECTIONS, endpoint_advice
+from ..connecting.dialer import Dialer
 from ..errors import Reason, Unavailable
 
 if TYPE_CHECKING:

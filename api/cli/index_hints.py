@@ -21,7 +21,7 @@ HINT_TIMEOUT_S = 2.0
 
 def note_unknown_fields(client: "Client", index: "DeclaredIndex") -> None:
     """Compares a definition with the first records under its prefix."""
-    from ..client._core.declared_indexes import definition_of
+    from ...core.wire.declared_indexes import definition_of
 
     prefix = index.prefix
     with suppress(RingholdError):  # the index is declared, and a hint must not make the command fail
@@ -41,7 +41,7 @@ def note_unknown_fields(client: "Client", index: "DeclaredIndex") -> None:
 
 
 def note_empty_build(index: "DeclaredIndex") -> None:
-    from ..client._core.declared_indexes import empty_build_text
+    from ...core.wire.declared_indexes import empty_build_text
 
     if index.built_empty:
         print_note(f"note: {empty_build_text(index)}")

@@ -9,7 +9,7 @@ from ..errors import RingholdError
 from ..views.errors import LOCAL_DIRECTORY, CommandFailed, UsageError, error_message, exit_code_of, runnable
 
 if TYPE_CHECKING:
-    from ...core.local.directories import DirectoryLease
+    from ..connecting.directories import DirectoryLease
 
 CREATING_COMMANDS = ("set", "incr", "import", "index create", "backup restore")
 """The commands that may create a database. All others need an existing one, so that a mistyped path is an error."""
@@ -25,7 +25,7 @@ class LocalDirectory:
 
     def lease(self) -> "DirectoryLease":
         """Keeps the node running until the command ends, at most. Raises CommandFailed."""
-        from ...core.local.opening import lease_directory
+        from ..connecting.opening import lease_directory
 
         try:
             # An upgrade would lock out an application that still has an earlier release than this command.

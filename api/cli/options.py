@@ -129,7 +129,7 @@ def as_bytes(argument: str) -> bytes:
 def without_wildcard(prefix: str | None) -> str | None:
     """Check the --prefix of an index or a deletion. The client gets it as bytes, which it takes literally."""
     if prefix:  # `--help` calls this too, and is faster without the client
-        from ..client._core.call_rules import check_no_wildcard
+        from ...core.language.keys import check_no_wildcard
 
         check_no_wildcard(prefix)
     return prefix

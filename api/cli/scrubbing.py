@@ -7,14 +7,13 @@ import grpc
 from rich.console import RenderableType
 
 from ...core.text.listing import count_text
+from ...core.wire.access_requests import credentials
 from ...core.wire.channels import open_channel
 from ...core.wire.status import from_rpc_error
-from ..client._core.access import credentials
 from ..client._core.config import ClientConfig
-from ..client._core.wire import result_of
 from ..client._transport.channels import channel_options
 from ..client._transport.tls import ClientTls
-from ..client.results import UnhealthyReplica
+from ..client.results import UnhealthyReplica, result_of
 from ..errors import RingholdError
 from ..proto.ringhold.v1.cluster_pb2 import Damage, ScrubRequest
 from ..proto.ringhold.v1.cluster_pb2_grpc import ClusterStub

@@ -10,6 +10,8 @@ from importlib import import_module as _import_module
 from typing import TYPE_CHECKING
 
 from ...core.language.indexes.index_values import decode_index_value, encode_index_value
+from ...core.wire.access_requests import AccessChange, AccessList, AuthenticatedUser, TokenDescription
+from ...core.wire.declared_indexes import DeclaredIndex, DeclaredIndexState
 from ...ring.access import (
     DeleteAllUsers,
     DeleteRole,
@@ -58,7 +60,6 @@ from ._blocking.recipes import Counter, Election, Lock, RateLimiter
 from ._blocking.transact import Transaction
 from ._blocking.view import View, ViewTransaction
 from ._blocking.watch import Watch
-from ._core.access import AccessChange, AccessList, AuthenticatedUser, TokenDescription
 from ._core.cluster_operations import (
     AddNodes,
     ClusterOperation,
@@ -74,7 +75,6 @@ from ._core.cluster_operations import (
     UncordonNode,
 )
 from ._core.config import ClientConfig
-from ._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from ._core.retry_groups import OperationResult
 from ._core.usage import PrefixUsage, QuotaUsage, Usage
 from ._core.value_codecs import Codec

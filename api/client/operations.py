@@ -6,11 +6,12 @@ batch or a transaction.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from copy import copy
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from time import time
-from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict, TypeVar
+from typing import Any, ClassVar, Generic, Literal, Self, TypeAlias, TypedDict, TypeVar
 from uuid import UUID
 
 from google.protobuf.message import Message
@@ -37,8 +38,12 @@ from ...core.language.indexes.index_values import (
     INDEX_VALUE_TYPES,
     CompoundValue,
     IndexValue,
+    UntypedText,
+    encode_index_range,
     encode_index_value,
+    large_floats,
 )
+from ...core.language.indexes.selections import require_select
 from ...core.text.wording import worded
 from ...core.wire.transactions import OPERATOR_SIGNS, Operator
 from ..errors import InvalidRequest, Reason
@@ -79,6 +84,9 @@ AnyKey: TypeAlias = Text | int | UUID
 
 Named_co = TypeVar("Named_co", Text, AnyKey, default=Text, covariant=True)
 """The type of the key of an operation. Only the batch of a collection takes `AnyKey`."""
+
+OnLoss: TypeAlias = Literal["refuse", "allow"]
+"""What a write does if it would lose a value, such as that of an excluded field."""
 
 Consistency: TypeAlias = Literal["linearizable", "stale"]
 """Which writes a read must include: every write acknowledged before the call, or those that any one replica has."""
@@ -789,3 +797,125 @@ class QueryOptions(PlannedOptions, total=False):
     order_by: OrderBy | None
     hash_tag: Text | None
     fields: Iterable[str] | None
+
+
+def index_request(
+    name: str,
+    value: IndexSelection | None,
+    prefix: Text | None,
+    start: IndexValue | None,
+    end: IndexValue | None,
+    where: Where | None = None,
+    hash_tag: Text | None = None,
+) -> kv_pb2.GetByIndexRequest:
+    """Creates a query for leading values, and a prefix or start <= value < end. Without these, for the whole index."""
+    has_range = start is not None or end is not None
+    if prefix is not None and has_range:
+        raise InvalidRequest(Reason.QUERY_INVALID, "a query takes only one of: prefix=; start= and end=")
+    query = kv_pb2.GetByIndexRequest(index=check_index_name(name))
+    fields = () if value is None else value if isinstance(value, tuple) else (value,)
+    if prefix is not None or has_range or value is None:
+        fields = (*fields, Between(start, end) if prefix is None else StartsWith(prefix))
+    select_values(query, fields, "value")
+    if hash_tag is not None:
+        query.hash_tag = to_bytes("hash_tag", hash_tag)
+        if not query.hash_tag:
+            raise InvalidRequest(Reason.QUERY_INVALID, "the hash tag is empty")
+        require_select(query)
+    if where is None:
+        return query
+    if not isinstance(where, Mapping):
+        raise wrong_type("where", 'a mapping like {"city": "Paris"}', where)
+    for other, wanted in where.items():
+        select_values(query.where.add(index=check_index_name(other)), wanted, f"where[{other!r}]")
+    return query
+
+
+class WatchedValue(bytes):
+    """The encoded value of a watch. A query reads it as the watch does, and so finds the same records."""
+
+    watch: kv_pb2.WatchRequest
+
+    def __new__(cls, watch: kv_pb2.WatchRequest) -> Self:
+        value = super().__new__(cls, watch.index.value)
+        value.watch = watch
+        return value
+
+
+def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: IndexSelection, name: str) -> None:
+    """Sets the match of a query or a further condition, in its shortest form."""
+    fields = wanted if isinstance(wanted, tuple) else (wanted,)
+    if not fields:
+        raise InvalidRequest(Reason.QUERY_INVALID, f"{name} is an empty tuple")
+    first = fields[0]
+    if len(fields) == 1 and (type(first) is str or type(first) is bytes):  # most queries; subclasses have rules below
+        query.equals = to_bytes(name, first)
+        return
+    if isinstance(first, WatchedValue):
+        query.infer_types = first.watch.infer_types
+        query.floats.extend(first.watch.floats)
+    for part in fields:
+        if isinstance(part, Mapping):
+            raise wrong_type("an index value", "a value, AnyOf, Between or StartsWith (query() takes a filter)", part)
+        given = (part.start, part.end) if isinstance(part, Between) else getattr(part, "values", (part,))
+        query.infer_types |= any(isinstance(each, UntypedText) for each in given)
+        query.floats.extend(large_floats(given))
+    if len(fields) > 1 or isinstance(only := fields[0], AnyOf) or excludes_start(only):
+        select_fields(query, fields, name)
+    elif isinstance(only, Between | StartsWith):
+        select_range(query, only)
+    else:
+        query.equals = encode_index_value(only, name)  # type: ignore[arg-type]  # it refuses None
+
+
+def excludes_start(wanted: object) -> bool:
+    if not isinstance(wanted, Between):
+        return False
+    return not check_bool("include_start", wanted.include_start) and wanted.start is not None
+
+
+def select_fields(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, fields: Iterable[Any], name: str) -> None:
+    for wanted in fields:
+        field = query.select.fields.add()
+        if isinstance(wanted, Between | StartsWith):
+            select_range(field, wanted)
+            if excludes_start(wanted):
+                field.range_after.CopyFrom(copy(field.range))  # setting one member of a oneof clears the other
+            continue
+        field.any_of.SetInParent()
+        for each in wanted.values if isinstance(wanted, AnyOf) else (wanted,):
+            if isinstance(each, tuple):
+                raise wrong_type(name, "a value for each field, such as (AnyOf(1, 2), 3)", each)
+            field.any_of.values.add(value=None if each is None else encode_index_value(each, name))
+
+
+def select_range(
+    query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter | kv_pb2.FieldSelection, wanted: Between | StartsWith
+) -> None:
+    if isinstance(wanted, StartsWith):
+        query.prefix = to_bytes("prefix", wanted.prefix)
+        return
+    start, end = encode_index_range(wanted.start, wanted.end)
+    if check_bool("include_end", wanted.include_end) and wanted.end is not None and end is not None:
+        end += b"\x00"  # the next sequence of bytes
+    select(query, None, start, end)
+
+
+def select(
+    query: kv_pb2.GetByIndexRequest
+    | kv_pb2.ScanRequest
+    | kv_pb2.IndexFilter
+    | kv_pb2.FieldSelection
+    | kv_pb2.DeleteRangeRequest,
+    prefix: Text | None,
+    start: Text | None,
+    end: Text | None,
+) -> None:
+    if prefix is not None:
+        query.prefix = to_bytes("prefix", prefix)
+        return
+    query.range.SetInParent()
+    if start is not None:
+        query.range.start = to_bytes("start", start)
+    if end is not None:
+        query.range.end = to_bytes("end", end)

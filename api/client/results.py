@@ -4,9 +4,11 @@ The fields have the names and meanings of those in api/proto/ringhold/v1, except
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from enum import Enum, StrEnum
 from typing import Any, Generic, NamedTuple, TypeVar
+
+from google.protobuf.message import Message
 
 from ...core.language.indexes.index_values import CompoundValue, IndexValue, decode_index_value
 from ...ring.node import NodeDescriptor
@@ -760,3 +762,60 @@ class Explanation:
     value_bytes: int
     indexes: Mapping[str, list[bytes]]
     topology_epoch: int
+
+
+def result_of[Result](kind: type[Result], message: Message, **given: Any) -> Result:
+    """Converts a message to the dataclass that has fields of the same names; `given` has those that differ.
+
+    Repeated fields become tuples, enumerations the names of their values. An optional field that is not set is None.
+    """
+    names = {field.name for field in fields(kind)} - given.keys()  # type: ignore[arg-type]
+    copied = {field.name: _value_of(message, field) for field in message.DESCRIPTOR.fields if field.name in names}
+    return kind(**copied, **given)
+
+
+def _value_of(message: Message, field: Any) -> object:
+    value = getattr(message, field.name)
+    if field.has_presence and not message.HasField(field.name):
+        return None
+    if field.enum_type:
+        known = field.enum_type.values_by_number  # a newer node may send others
+        # Value 0 is named PREFIX_UNSPECIFIED, which gives the prefix to remove.
+        return known.get(value, known[0]).name.removeprefix(known[0].name.removesuffix("UNSPECIFIED"))
+    if field.message_type:
+        kind = NESTED[field.message_type.name]
+        return tuple(result_of(kind, each) for each in value) if field.is_repeated else result_of(kind, value)
+    return tuple(value) if field.is_repeated else value
+
+
+NESTED: Mapping[str, type[Any]] = {
+    kind.__name__: kind
+    for kind in (
+        BackupSlot,
+        ChangeHistory,
+        CompletedBackup,
+        ContinuousBackup,
+        ExpiringUser,
+        Healing,
+        HealingWait,
+        HealthProblem,
+        HeavyCaller,
+        HotKey,
+        Move,
+        Node,
+        NodeActivity,
+        NodeLoad,
+        NodeStatus,
+        NodeWork,
+        OutcomeTables,
+        PlannedMove,
+        ReplicaCopy,
+        RequestStages,
+        SilentNode,
+        SlowRequest,
+        UnhealthyReplica,
+        UnreachableNode,
+        WaitingTransactions,
+    )
+}
+"""The dataclasses of nested messages, by the name that they share with their message."""

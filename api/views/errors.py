@@ -7,8 +7,8 @@ from enum import IntEnum
 from pathlib import Path
 
 from ...core.host.system import IS_POSIX
-from ...core.local.suggestions import with_directory
 from ...core.text.escaping import escaped
+from ..connecting.suggestions import with_directory
 from ..errors import (
     ConditionNotMet,
     DuplicateValue,

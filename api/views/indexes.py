@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def definition_json(index: "DeclaredIndex") -> Json:
-    from ..client._core.declared_indexes import empty_build_text, outdated_text
+    from ...core.wire.declared_indexes import empty_build_text, outdated_text
 
     return {
         "name": index.name,
@@ -104,7 +104,7 @@ def cancelled_view(name: str) -> OutputView:
 
 
 def warning_lines(indexes: Sequence["DeclaredIndex"]) -> list["RenderableType"]:
-    from ..client._core.declared_indexes import empty_build_text, outdated_text
+    from ...core.wire.declared_indexes import empty_build_text, outdated_text
 
     lines = [f"{each.name} {text}" for each in indexes if (text := outdated_text(each))]
     if lines:

@@ -8,9 +8,9 @@ from typing import TypeAlias
 
 from google.protobuf.message import Message
 
-from ringhold.api.client._core.access import credentials, new_token, token_operation
-from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.wire.access_requests import credentials, new_token, token_operation
+from ringhold.core.wire.declared_indexes import create_request
 from ringhold.node.base.runtime.clock import LoopClock
 from ringhold.ring.access import AccessRules, Grant, Right, Role, User
 

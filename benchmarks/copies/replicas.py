@@ -8,6 +8,7 @@ from typing import Any
 import grpc
 
 from ringhold.api.client._core import wire
+from ringhold.api.client.operations import index_request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.core.wire.channels import open_channel
 
@@ -29,7 +30,7 @@ class LocalReplicas:
         self, name: str, *, with_records: bool, missing_ok: bool, page_size: int, timeout: float
     ) -> AsyncIterator[Any]:
         assert missing_ok, "only the Python client refuses an unknown index"
-        request = wire.query_request(name, None, None, None, None)
+        request = index_request(name, None, None, None, None)
         request.with_records = with_records
         return self._items("GetByIndex", request, page_size, timeout)
 

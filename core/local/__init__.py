@@ -1,4 +1,4 @@
-"""The application's side of a local directory. See docs/internals/architecture.md, "Local directories".
+"""The files of a local directory. See docs/internals/architecture.md, "Local directories".
 
-Start at directories.py. node/local/ is the node's side.
+api/connecting/directories.py is the application's side, and node/local/ is the node's.
 """

@@ -43,9 +43,6 @@ NO_ROOM_FOR_ENTRIES = "the records before it have {size} bytes of index entries:
 RESENT_MARK = b"\xffRh\x02"
 """Follows the first REQUEST_ID_BYTES of the id under which a Python client resends such records."""
 
-COMMAND_NUMBER_BYTES_MAX = 4
-"""The maximum length of the suffix that `command_id` adds: a slash and at most three digits."""
-
 
 def request_id_of(text: str) -> bytes:
     """The id in a string that matches REQUEST_ID_PATTERN.

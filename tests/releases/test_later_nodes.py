@@ -14,10 +14,10 @@ from ringhold import Client, Grant, Index, InvalidRequest, Right, Role, Unsuppor
 from ringhold.api.backup import BackupDestination, create_backup
 from ringhold.api.backup.chains import BackupChain
 from ringhold.api.client._blocking.connections import BlockingConnections
-from ringhold.api.client._core.access import change_access_request
 from ringhold.api.client._core.calls import ResponseReceived
 from ringhold.api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2
 from ringhold.core.wire.access import operations_of
+from ringhold.core.wire.access_requests import change_access_request
 
 pytestmark = pytest.mark.long
 

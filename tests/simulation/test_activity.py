@@ -11,7 +11,7 @@ from support.call_server import dispatcher_of, plain_caller
 from support.virtual_time import pass_time
 
 from ringhold import ClusterActivity
-from ringhold.api.client._core.wire import result_of
+from ringhold.api.client.results import result_of
 from ringhold.api.errors import InvalidRequest, KeyNotFound
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, SlowRequest

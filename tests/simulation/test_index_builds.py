@@ -9,7 +9,6 @@ from support.reference_steps import replace_derived
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.client._core.declared_indexes import declared_index_of, not_built
 from ringhold.api.errors import InvalidRequest, Unavailable
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, indexes_pb2, kv_pb2
@@ -20,6 +19,7 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     INDEX_STATE_READY,
     INDEX_STATE_UNKNOWN,
 )
+from ringhold.core.wire.declared_indexes import declared_index_of, not_built
 from ringhold.node.cluster.replication.client_activity import IDLE_AFTER_S
 from ringhold.node.control.indexes import build_pace, builder
 from ringhold.node.server.admission.unread_answers import UnreadAnswers

@@ -13,7 +13,6 @@ from simulation.test_unique_builds import built, claims_on, holder_of, numbered,
 from support.simulated_cluster import cluster, put
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.client._core.declared_indexes import declared_index_of, running_successor
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.errors import AccessDenied, ChangeRefused, DuplicateValue, InvalidRequest
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
@@ -21,6 +20,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.wire import page_token
+from ringhold.core.wire.declared_indexes import declared_index_of, running_successor
 from ringhold.node.control.indexes import build_pace, coordinator, permissions
 from ringhold.node.control.indexes.successors import successor_entry, switch_to
 from ringhold.node.requests.gateway.bulk import key_pages

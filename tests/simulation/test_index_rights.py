@@ -6,13 +6,13 @@ from simulation.test_unique_builds import store
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.errors import AccessDenied, ChangeRefused
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.core.wire.access import message_of
+from ringhold.core.wire.declared_indexes import create_request
 from ringhold.node.control.indexes import permissions
 from ringhold.node.control.indexes.service import describe
 from ringhold.node.server.access.permission_checks import check_index_creation

@@ -10,7 +10,8 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict
-from ringhold.api.client._core.wire import query_request, watch_request
+from ringhold.api.client._core.wire import watch_request
+from ringhold.api.client.operations import index_request
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.core.language.indexes.index_values import UntypedText
 from ringhold.ring.access import Permissions, Right
@@ -118,6 +119,6 @@ async def test_an_index_that_is_not_ready_has_no_watch_and_shows_no_hidden_progr
             assert errors_of(await responses(stream)) == {1: "INDEX_NOT_READY"}
         for user in (None, Permissions("u", {Right.READ: (b"u/",)})):
             with pytest.raises(Conflict, match="is FAILED") as raised:
-                await node.gateway.get_by_index(query_request("i", None, None, None, None), node._clock.now() + 9, user)
+                await node.gateway.get_by_index(index_request("i", None, None, None, None), node._clock.now() + 9, user)
             assert ("percent" in raised.value.details) == (user is None)
             assert "%" not in raised.value.message, "a failed build is not under way"

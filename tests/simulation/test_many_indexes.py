@@ -11,13 +11,13 @@ from simulation.test_index_builds import damage_on, found, listed, settled, soon
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
 from ringhold.api.errors import ChangeRefused, DuplicateValue, InvalidRequest
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
 from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.core.language.indexes.prefix_table import PrefixTable
+from ringhold.core.wire.declared_indexes import create_request, rebuild_request
 from ringhold.node.control.indexes import permissions
 from ringhold.node.control.indexes.permissions import check_room_for_index
 from ringhold.node.state.statemachine import branches, declared_indexes, rehearsal

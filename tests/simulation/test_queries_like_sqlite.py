@@ -15,7 +15,8 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, RingholdError, decode_index_value
-from ringhold.api.client._core.wire import query_request, with_fields
+from ringhold.api.client._core.wire import with_fields
+from ringhold.api.client.operations import index_request
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.core.language.indexes.index_values import UntypedText
@@ -171,7 +172,7 @@ async def test_queries_agree_with_sqlite(seed, monkeypatch):
                 rows = database.execute(
                     f"select key, {columns} from {entries(indexes[name])} where {sql} order by {order}, key"
                 ).fetchall()
-                request = query_request(name, selected, None, None, None, where, tag)
+                request = index_request(name, selected, None, None, None, where, tag)
                 await check_matches(node, request, database, rows, rng)
                 await check_counts(node, request, selected, indexes[name], rows)
                 if turn % 8 == 0:
@@ -188,7 +189,7 @@ async def test_a_declared_index_answers_only_when_it_is_ready(monkeypatch):
             await put(node, b"k%d" % number, b'{"age": %d, "born": "2000-01-01"}' % number)
 
         async def keys(value, name="i", where=None):
-            pages = await all_pages(node, query_request(name, value, None, None, None, where))
+            pages = await all_pages(node, index_request(name, value, None, None, None, where))
             return [match.key for page in pages for match in page.matches]
 
         assert await create(node, "i", fields) == indexes_pb2.INDEX_STATE_BUILDING

@@ -11,8 +11,9 @@ from typing import Any
 
 import msgspec
 
+from ringhold.core.wire.declared_indexes import definition_of
+
 from ...client import Client, DeclaredIndex
-from ...client._core.declared_indexes import definition_of
 from ...errors import format_key
 from ..contents import ArchivedIndex
 from ..index_creation import create_archived_index

@@ -3,9 +3,9 @@
 import time
 
 from ringhold.core.wire.access import rules_message
+from ringhold.core.wire.access_requests import access_list_of
 
 from ...client import Client
-from ...client._core.access import access_list_of
 from ...errors import RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..admissibility import check_no_rebuild

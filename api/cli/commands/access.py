@@ -74,7 +74,7 @@ def create_user(
     A cluster without users ignores tokens. To close it without an outage, first give the applications a token, and then
     register it with `--token-from`.
     """
-    from ...client._core.access import token_operation, user_operation
+    from ringhold.core.wire.access_requests import token_operation, user_operation
 
     given = None if token_from is None else token_operation(read_own_token(token_from), name, None, "")
     with options.connect() as client:
@@ -292,9 +292,8 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
 
 def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", now_ms: int) -> bool:
     """Whether an unexpired token has the `admin` permission before the operation, and none after it."""
+    from ringhold.core.wire.access_requests import rules_of
     from ringhold.ring.access import InvalidAccessRules
-
-    from ...client._core.access import rules_of
 
     before = rules_of(access)
     try:

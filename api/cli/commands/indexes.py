@@ -87,7 +87,7 @@ def create_index(
 
 
 def advice_after_failure(failed: "DeclaredIndex") -> str:
-    from ...client._core.declared_indexes import uncounted
+    from ringhold.core.wire.declared_indexes import uncounted
 
     if not failed.records_failed and not failed.silent_partitions:
         return f"records have explicit entries named {failed.name}: drop the index, and create it with another name"
@@ -191,7 +191,8 @@ def definition_of(client: "Client", name: str) -> "DeclaredIndex | None":
 
 def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | None":
     """Show the progress of a build or a drop. Returns the index in its next state, None if it is gone."""
-    from ...client._core.declared_indexes import MAY_BE_BUILDING
+    from ringhold.core.wire.declared_indexes import MAY_BE_BUILDING
+
     from ..progress import index_progress
 
     work, states = ("drop", (first.state,)) if first.state == "DROPPING" else ("build", MAY_BE_BUILDING)
@@ -206,7 +207,8 @@ def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | N
 
 def wait_for_switch(client: "Client", begun: "DeclaredIndex") -> "DeclaredIndex":
     """Show the progress of a rebuild. Returns the new index, or the old one with its failed successor."""
-    from ...client._core.declared_indexes import rebuilt_index, running_successor
+    from ringhold.core.wire.declared_indexes import rebuilt_index, running_successor
+
     from ..progress import index_progress
 
     wanted = begun.successor or begun

@@ -1,7 +1,7 @@
 """A *key space* is what a view or a collection knows about its records: their keys, their values and their fields.
 
-The public classes are facades that leave every such decision to their key space. The one in this module serves the
-codecs without a type, whose filters and patches the nodes take as they are. The object mapper has the others.
+The public classes are facades that leave every such decision to their key space. The one in this module leaves filters
+and patches to the nodes, and replaces values as a whole. The object mapper has those for JSON and for models.
 
 A *whole key* includes the prefix of the space. Ranges of keys are given as whole keys too.
 """
@@ -11,22 +11,20 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, cast
 
 from ringhold.core.language.arguments import Duration, NoDefault, Text, check_bool, selector, to_bytes
-from ringhold.core.language.documents.json_values import encode_json
-from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.keys import check_no_wildcard, prefix_end
 
 from ...errors import InvalidRequest, Reason, format_key
 from .._core import wire
-from .._core.call_rules import check_no_wildcard
 from .._core.model_mismatch import ModelMismatch
 from .._core.value_codecs import (
     CODECS,
     Codec,
     Decoded,
-    decode_json,
+    Given,
+    ObjectTracker,
     decoded_record,
     decoded_results,
     encoded_for,
-    may_lose_digits,
     writer_of,
 )
 from ..operations import (
@@ -52,7 +50,6 @@ if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import Measures
     from ringhold.core.language.aggregates.results import Aggregate
 
-    from .._collections.unknown_fields import GivenObject
     from .client import AsyncClient
     from .transaction_queries import TransactionSelection
 
@@ -120,37 +117,21 @@ class AsyncKeySpace(Generic[Decoded, Key]):
             error.add_note(f"the patch has been applied, with version {record.version}")
             raise
 
-    def remembered(self, stored: bytes, value: Decoded, earlier: "Sequence[GivenObject]" = ()) -> "list[GivenObject]":
+    def remembered(self, stored: bytes, value: Decoded, earlier: Sequence[Given] = ()) -> list[Given]:
         """Returns what `encoded` needs to recognize the parts of a value after the application has edited it."""
-        has_digits = self.codec == CODECS["json"] and (bool(earlier) or may_lose_digits(stored))
-        if not has_digits and not self.keeps_unknown_fields:
-            return []
-        from .._collections.unknown_fields import remembered
+        return []
 
-        return remembered(stored, value, earlier)
+    def object_tracker(self) -> ObjectTracker | None:
+        """Creates the tracker of a transaction, if this space remembers its objects."""
+        return None
 
     def encoded(
-        self, whole_key: bytes, value: Decoded, stored: bytes | None = None, given: "Sequence[GivenObject]" = ()
+        self, whole_key: bytes, value: Decoded, stored: bytes | None = None, given: Sequence[Given] = ()
     ) -> bytes:
         """Returns the bytes of a value. JSON keeps the parts of a `stored` value that have not changed."""
         if type(value) is Record:
             raise TypeError("the value is a whole Record, with its key and version: pass its `value`")
-        encoded = encoded_for(self.codec.encode, whole_key, value)
-        if stored is None or self.codec != CODECS["json"]:
-            return encoded
-        try:
-            is_lossless = encode_json(decode_json(stored)) == stored
-            if is_lossless and not any(each.may_exceed(stored) for each in given):  # the usual case
-                return encoded
-            from .._collections.writes.codec_writes import (
-                with_stored_digits,  # most applications never need these modules
-            )
-
-            return with_stored_digits(whole_key, stored, value, given, decode_json)
-        except ModelMismatch:
-            raise
-        except ValueError, RecursionError:
-            return encoded  # a value that does not decode is replaced
+        return encoded_for(self.codec.encode, whole_key, value)
 
     async def before_write(self, *whole_keys: bytes) -> None:
         """Raises if these records must not be stored yet. Only a collection has something to check."""
@@ -226,7 +207,7 @@ class AsyncKeySpace(Generic[Decoded, Key]):
 
     # Patches
 
-    def patched(self, record: Record, changes: Any, edits: Options, given: "Sequence[GivenObject]" = ()) -> bytes:
+    def patched(self, record: Record, changes: Any, edits: Options, given: Sequence[Given] = ()) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read."""
         from .._core.record_changes import patched_value
 

@@ -7,6 +7,7 @@ from ringhold.core.language.arguments import (
     Duration,
 )
 from ringhold.core.language.indexes.index_values import decode_index_value
+from ringhold.core.wire.declared_indexes import DeclaredIndex, IndexListing, listing_of
 
 from ...errors import (
     TRANSIENT_ERRORS,
@@ -17,11 +18,6 @@ from ...errors import (
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
     ListIndexesRequest,
-)
-from .._core.declared_indexes import (
-    DeclaredIndex,
-    IndexListing,
-    listing_of,
 )
 from .._core.pages import Pages
 from .._transport.channels import now_s

@@ -8,9 +8,9 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 from ringhold.core.language.arguments import Duration, check_bool
+from ringhold.core.language.keys import check_no_wildcard
 
 from ...errors import InvalidRequest, Reason
-from .._core.call_rules import check_no_wildcard
 from .._core.outside_calls import acting_on_matches
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record

@@ -7,6 +7,16 @@ from typing import TYPE_CHECKING
 
 from ringhold.core.language.arguments import Duration, Text, check_bool, check_int, to_bytes, wrong_type
 from ringhold.core.text.wording import worded
+from ringhold.core.wire.access_requests import (
+    AccessChange,
+    AccessList,
+    access_list_of,
+    change_access_request,
+    check_separators,
+    new_token,
+    token_operation,
+    user_operation,
+)
 from ringhold.ring.access import AccessOperation
 
 from ...errors import InDoubt, Overloaded, Unavailable
@@ -21,16 +31,6 @@ from ...proto.ringhold.v1.cluster_pb2 import (
 )
 from ...proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest, ListQuotasRequest
 from .._core import wire
-from .._core.access import (
-    AccessChange,
-    AccessList,
-    access_list_of,
-    change_access_request,
-    check_separators,
-    new_token,
-    token_operation,
-    user_operation,
-)
 from .._core.client_core import ClientCore
 from .._core.cluster_operations import (
     AddNodes,
@@ -54,6 +54,7 @@ from ..results import (
     Explanation,
     PurgePlan,
     PurgeProgress,
+    result_of,
 )
 from .run import Run
 
@@ -88,7 +89,7 @@ class Admin:
 
     def status(self, *, timeout: Duration | None = None) -> ClusterStatus:
         """Returns the health and the load of the cluster and of every node."""
-        return wire.result_of(ClusterStatus, self._run(self._core.bulk_read(StatusRequest(), timeout)))
+        return result_of(ClusterStatus, self._run(self._core.bulk_read(StatusRequest(), timeout)))
 
     def activity(self, *, limit: int = 20, timeout: Duration | None = None) -> ClusterActivity:
         """Returns each node's counters, and up to `limit` (at most 100) slow requests, hot keys and heavy callers."""
@@ -182,7 +183,7 @@ class Admin:
     def plan_purge(self, *, timeout: Duration | None = None) -> PurgePlan:
         """Returns what `purge` would do, and raises what it would raise at its start. Nothing changes."""
         plan = self._run(self._core.bulk_read(BeginPurgeRequest(dry_run=True), timeout))
-        return wire.result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
+        return result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
 
     def purge(
         self, *, on_progress: Callable[[PurgeProgress], object] | None = None, timeout: Duration | None = None
@@ -210,8 +211,8 @@ class Admin:
                 continue
             token, failures = answer.token, 0
             if on_progress is not None:
-                on_progress(wire.result_of(PurgeProgress, answer))
-        return wire.result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
+                on_progress(result_of(PurgeProgress, answer))
+        return result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
 
     def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:
         """Returns where `key` is stored and the size of its record. The key does not have to exist."""

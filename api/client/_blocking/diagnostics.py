@@ -15,13 +15,19 @@ from ringhold.core.language.indexes.index_definitions import SIGNED_RULES
 from ringhold.core.language.indexes.sort_orders import notation_advice
 from ringhold.core.language.values.paths import Path, names_of, path_text
 from ringhold.core.text.wording import worded
+from ringhold.core.wire.declared_indexes import (
+    DeclaredIndex,
+    definition_of,
+    empty_build_text,
+    is_understood,
+    missing_index,
+)
 from ringhold.ring.feature_levels import BORROWED_READINGS_LEVEL
 
 from ...errors import InvalidRequest, Reason, RingholdWarning
 from .._core import call_rules
 from .._core.application_warnings import warn_application
-from .._core.declared_indexes import DeclaredIndex, definition_of, empty_build_text, is_understood
-from .._core.index_names import DECLARED_FOR_S, EXPLICIT_FOR_S, UNKNOWN_FOR_S, check_index_covers, missing_index
+from .._core.index_names import DECLARED_FOR_S, EXPLICIT_FOR_S, UNKNOWN_FOR_S, check_index_covers
 from .._core.wire import CheckedFilter, CheckedTuple
 from .._transport.channels import now_s
 from ..operations import Filter, Patch

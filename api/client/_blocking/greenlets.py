@@ -10,8 +10,7 @@ from typing import Any
 
 import grpc
 
-from ringhold.core.wire.dialer import LOOKUPS_MAX
-
+from ...connecting.dialer import LOOKUPS_MAX
 from .._transport.channels import Stubs
 
 THREADS_FOR_OTHERS = 10

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ringhold.core.language.arguments import Text
 from ringhold.core.language.keys import prefix_end
 from ringhold.core.language.values.paths import Path, path_text
+from ringhold.core.wire.declared_indexes import DeclaredIndex
 
 from ...errors import TRANSIENT_ERRORS, RingholdError
 from .._core import wire
-from .._core.declared_indexes import DeclaredIndex
 from .._core.outside_calls import running
 from .._core.pages import Pages
-from ..operations import Filter
+from ..operations import Filter, index_request
 from ..results import Match, Record
 from .paging import index_listing, next_page
 from .sender import Sender
@@ -83,12 +83,12 @@ class Sampler:
         return next(iter(self._first_page(pages) or ()), None)
 
     def entries(self, index: str) -> list[Match[None]] | None:
-        request = wire.query_request(index, None, None, None, None)
+        request = index_request(index, None, None, None, None)
         return self._first_page(Pages(query=request, page_size=SAMPLE_KEYS, with_records=False))
 
     def has_entries(self, index: str) -> bool | None:
         """Returns whether an index may have any entry, or None if the cluster has not answered."""
-        pages = Pages(query=wire.query_request(index, None, None, None, None), page_size=1, with_records=False)
+        pages = Pages(query=index_request(index, None, None, None, None), page_size=1, with_records=False)
         page = self._first_page(pages)
         return None if page is None else bool(page) or pages.next_request() is not None
 
@@ -101,7 +101,7 @@ class Sampler:
         from .._core.query_pages import QueryPages, criteria_of, query_request  # loaded on demand, for a fast start
 
         if scope.index_name is not None and not scope.prefix:
-            lookup = wire.query_request(scope.index_name, None, None, None, None, None, scope.hash_tag)
+            lookup = index_request(scope.index_name, None, None, None, None, None, scope.hash_tag)
             pages = Pages(query=wire.with_filter(lookup, filter), page_size=SAMPLE_RECORDS, with_records=True)
         elif scope.hash_tag:
             criteria = criteria_of(filter, scope.prefix or b"", scope.hash_tag, allow_scan=True)

@@ -9,10 +9,10 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 from weakref import finalize
 
-from ringhold.core.host.redirects import RedirectTarget
 from ringhold.core.language.arguments import Duration
-from ringhold.core.text.connection_failures import with_endpoint_advice
 
+from ...connecting.connection_failures import with_endpoint_advice
+from ...connecting.redirects import RedirectTarget
 from ...errors import InvalidRequest, Reason, RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.batch import BatchCall
@@ -21,7 +21,7 @@ from .._core.check_history import CheckHistory
 from .._core.checked_operations import CheckedOperations, is_short
 from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
-from .._core.declared_indexes import RecentIndexes
+from .._core.index_names import RecentIndexes
 from .._core.outside_calls import note_batch, note_batch_results
 from .._core.retry_groups import OperationResult
 from .._core.set_many import SetMany
@@ -34,8 +34,7 @@ from .flow import run_in_flow
 from .run import Result
 
 if TYPE_CHECKING:
-    from ringhold.core.local.directories import DirectoryLease
-
+    from ...connecting.directories import DirectoryLease
     from .turns import Turn, Turns
 
 

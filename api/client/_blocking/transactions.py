@@ -127,7 +127,7 @@ class TransactionScope(Generic[Decoded, Key]):
         """Decodes a record for the function, and remembers the objects in it for a later `set`."""
         decoded = decode(record)
         if given := self._space.remembered(record.value, decoded.value):
-            self._reads.note_given(record.key, given, self._space.codec)
+            self._reads.note_given(record.key, given, self._space.codec, self._space.object_tracker)
         return decoded
 
     def query(
@@ -225,7 +225,7 @@ class TransactionScope(Generic[Decoded, Key]):
 
     def _note_created(self, value: Decoded, given: Sequence[Any]) -> None:
         if self._reads.moved:
-            self._reads.moved.note_created(value, given[0].history, self._space.codec)
+            self._reads.moved.note_created(value, given[0], self._space.codec)
 
     def patch(
         self,

@@ -1,7 +1,7 @@
 """The object mapper: collections, which store an application's model classes as JSON records.
 
-The client loads it only for `collection()` and `Codec.json(Model)`. Only _async/ and _blocking/ do I/O.
-It serves both through the key spaces in _async/model_spaces.py and _async/view_spaces.py.
+The client loads it only for `collection()`, for JSON views and for `Codec.json`. It serves them through the key
+spaces in _async/: json_spaces.py, model_spaces.py and view_spaces.py. Only _async/ and _blocking/ do I/O.
 
 A model *shows* a value in a loaded object, which may differ from what is *stored*, for example because of a default, an
 alias or a validator. Filters mean what is shown, but the nodes see only what is stored. So the client *widens* a filter

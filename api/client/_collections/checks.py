@@ -15,9 +15,9 @@ from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_derivation import NotIndexable, deriver_of
 from ringhold.core.language.indexes.index_values import encode_index_value, large_floats, printed
 from ringhold.core.language.indexes.words import word_value, words_of
+from ringhold.core.wire.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
 
 from ...errors import Conflict, InvalidRequest, Reason, format_key
-from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
 from .._core.model_mismatch import ModelMismatch
 from ..results import Record
 from .indexes.definitions import REBUILD, ModelIndex, ModelIndexField

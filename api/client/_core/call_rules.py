@@ -2,20 +2,19 @@
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
 from ringhold.core.language.arguments import NoDefault, Text, check_bool, to_bytes
 from ringhold.core.language.indexes.index_fields import IndexField
-from ringhold.core.language.keys import WILDCARD_ENDS
+from ringhold.core.language.keys import AS_BYTES, WILDCARD_ENDS, check_no_wildcard, ends_in_word
 from ringhold.core.text.wording import worded
 
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyOf, Between, Patch
 
-_AS_BYTES = "If you mean it literally, pass it as bytes"
 _REPEATED_PREFIX = re.compile(r"([A-Za-z_]{3,}[/:])\1")
 
 
@@ -58,32 +57,11 @@ def view_prefix(prefix: Text, require_separator: bool) -> bytes:
     return text
 
 
-def ends_in_word(prefix: bytes) -> bool:
-    """Whether the last character is a letter, a digit, or a mark such as an accent that belongs to a letter."""
-    last = prefix[-4:].decode(errors="replace")[-1:]
-    if last.isascii():
-        return last.isalnum()
-    from unicodedata import category  # most applications start faster without it
-
-    return category(last)[0] in "LNM"
-
-
-def check_no_wildcard(prefix: object, literally: str = "") -> None:
-    """Refuses a str that ends in a wildcard. An index would miss all records, and a deletion would leave them.
-
-    `literally` says how to mean such a prefix in an interface other than Python and the commands.
-    """
-    if isinstance(prefix, str) and prefix.endswith(WILDCARD_ENDS):
-        message = f"the prefix {prefix!r} is not a pattern: omit the wildcard"
-        advice = f"If you mean it literally, {literally}" if literally else _AS_BYTES
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, worded(python=f"{message}. {advice}", command=message))
-
-
 def check_index_prefix(prefix: object, view: bytes = b"") -> None:
     """Refuses a str that ends in a wildcard, or repeats the prefix of its `view`: the index would miss all records."""
     check_no_wildcard(prefix)
     if isinstance(prefix, str) and view.endswith((b"/", b":")) and to_bytes("prefix", prefix) == view:
-        message = f"a view or a collection adds its own prefix {prefix!r}, so omit it. {_AS_BYTES}"
+        message = f"a view or a collection adds its own prefix {prefix!r}, so omit it. {AS_BYTES}"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
@@ -106,11 +84,3 @@ def watch_hints(key: bytes, prefix: bytes) -> Iterator[str]:
 
 def _prefix_option() -> str:
     return worded(python="prefix=", command="--prefix")
-
-
-def check_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
-    """Refuses index fields whose directions or order would be lost."""
-    if isinstance(fields, Mapping) and any(direction != 1 for direction in fields.values()):
-        raise TypeError('index fields take no directions in a dict: pass a list like ["team", "-points"]')
-    if isinstance(fields, set | frozenset) and len(texts) > 1:
-        raise TypeError("a set of index fields has a different order in each process: pass a list")

@@ -22,6 +22,7 @@ from ringhold.core.language.arguments import (
     to_bytes,
     wrong_type,
 )
+from ringhold.core.wire.access_requests import AccessChange, check_token, credentials
 from ringhold.core.wire.commands import REQUEST_ID_BYTES, RESENT_MARK, is_drawn
 from ringhold.core.wire.hash_tags import home_key_of
 from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, keys_of_transaction
@@ -29,9 +30,8 @@ from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, keys_of_trans
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, queries_pb2, usage_pb2
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
-from ..results import ClusterActivity, ClusterChange, Record, Resolution, TransactionResult, WithPrevious
+from ..results import ClusterActivity, ClusterChange, Record, Resolution, TransactionResult, WithPrevious, result_of
 from . import wire
-from .access import AccessChange, check_token, credentials
 from .calls import (
     BackupCall,
     Call,
@@ -278,7 +278,7 @@ class ClientCore:
 
     def activity(self, request: Message, timeout: Duration | None) -> Call[ClusterActivity]:
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
-        parse = partial(wire.result_of, ClusterActivity)
+        parse = partial(result_of, ClusterActivity)
         return ReadCall(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
 
     def usage(self, request: usage_pb2.CountUsageRequest, timeout: Duration | None) -> Call[Usage]:
@@ -321,7 +321,7 @@ class ClientCore:
 
         def parse(response: cluster_pb2.ChangeResponse) -> ClusterChange:
             self._context.routing.observe_epoch(response.epoch)
-            return wire.result_of(ClusterChange, response)
+            return result_of(ClusterChange, response)
 
         # Computing the placement of thousands of partitions takes seconds.
         attempt_s = max(self.config.bulk_attempt_timeout_s, timeout_s / 3)

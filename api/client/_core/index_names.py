@@ -1,13 +1,15 @@
-"""Tells a mistyped or dropped index from one without matches. To the nodes, both are an index without such entries.
+"""What a client remembers of the cluster's indexes, so that it need not list them for each call.
 
-A name is *missing* if it is not declared and has no entries at all. For a view, so is an index that covers none of its
-keys. See docs/reference/query-language.md.
+To the nodes, a mistyped or dropped index looks like one without matches. A name is *missing* if it is not declared and
+has no entries at all. For a view, so is an index that covers none of its keys. See docs/reference/query-language.md.
 """
 
-from collections.abc import Iterable
+from collections.abc import Hashable
+from dataclasses import dataclass, field
 from math import inf
 
 from ringhold.core.language.keys import common_prefixes
+from ringhold.core.wire.declared_indexes import DeclaredIndex
 
 from ...errors import InvalidRequest, Reason, format_key
 
@@ -56,14 +58,29 @@ def check_index_covers(name: str, index_prefix: bytes, view_prefix: bytes) -> No
         raise InvalidRequest(Reason.INDEX_NOT_FOUND, message, {"index": name})
 
 
-def missing_index(name: str, declared: Iterable[str], remedy: str) -> InvalidRequest:
-    """The error for a missing name.
+COVERED_MAX = 4_096
+"""How many results of `QueryPages.read_by` a client remembers. One that it has forgotten costs another listing."""
 
-    >>> missing_index("by_mial", ["by_mail"], "Pass missing_ok=True").message
-    "index 'by_mial' is not declared and has no entries; did you mean 'by_mail'? Pass missing_ok=True"
-    """
-    from difflib import get_close_matches  # imported late, for a faster start
 
-    hint = "".join(f"; did you mean {each!r}?" for each in get_close_matches(name, list(declared), n=1)) or "."
-    message = f"index {name!r} is not declared and has no entries{hint} {remedy}"
-    return InvalidRequest(Reason.INDEX_NOT_FOUND, message, {"index": name})
+@dataclass(slots=True)
+class RecentIndexes:
+    """The indexes that a client has last seen, and when it is to look again."""
+
+    indexes: tuple[DeclaredIndex, ...] = ()
+    due_at_s: float = float("-inf")
+    _covered: set[Hashable] = field(default_factory=set)
+
+    def covers(self, read_by: Hashable) -> bool:
+        """Whether the listing is known to be newer than the index of a page (`QueryPages.read_by`). A scan has none."""
+        return read_by == 0 or read_by in self._covered or any(each.id == read_by for each in self.indexes)
+
+    def note_covered(self, read_by: Hashable) -> None:
+        """Call this once the indexes have been listed after the page."""
+        if len(self._covered) >= COVERED_MAX:
+            self._covered.clear()
+        self._covered.add(read_by)
+
+    def forget(self) -> None:
+        """Makes the next query look again, after this client has changed an index."""
+        self.indexes, self.due_at_s = (), float("-inf")
+        self._covered.clear()

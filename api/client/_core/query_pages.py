@@ -17,7 +17,7 @@ from ringhold.core.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy
-from ..results import Match, QueryExplanation
+from ..results import Match, QueryExplanation, result_of
 from . import wire
 from .pages import Pages, encode_token, filter_in_token
 
@@ -193,7 +193,7 @@ class QueryPages(Pages):
         self._first_page_token = page.first_page_token
         if page.HasField("explanation"):
             matches = len(items) if self.keeps is None else sum(map(self.keeps, items))
-            explained = wire.result_of(QueryExplanation, page.explanation, matches=matches, examined=page.examined)
+            explained = result_of(QueryExplanation, page.explanation, matches=matches, examined=page.examined)
             self.explanation = added(self.explanation, explained) if self.explanation else explained
         return items
 

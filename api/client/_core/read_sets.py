@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from itertools import islice
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from ringhold.core.language.arguments import check_seconds
 from ringhold.core.wire.read_tokens import (
@@ -37,12 +37,8 @@ from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryResponse
 from ..operations import Compare, CompareRead, Comparison, Delete, Set
 from ..results import Record
 from .routing import Routing
-from .value_codecs import Codec
+from .value_codecs import Codec, Given, ObjectTracker
 from .wire import indexes_of
-
-if TYPE_CHECKING:
-    from .._collections.unknown_fields import GivenObject
-    from .._collections.writes.moved_objects import MovedObjects
 
 Records: TypeAlias = Mapping[bytes, Record | None]
 """Records by their keys. None stands for a key without a record."""
@@ -61,9 +57,9 @@ class ReadSet:
         """For each key, the `before_write` of the view or collection through which the run has stored it."""
         self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
         """The key of each asyncio call of `patch` and `increment`, which enters `writes` only when it finishes."""
-        self.given: dict[bytes, list[GivenObject]] = {}
+        self.given: dict[bytes, list[Given]] = {}
         """The objects that the function has for each key. A write recognizes the elements of lists by them."""
-        self.moved: MovedObjects | None = None
+        self.moved: ObjectTracker | None = None
         """Follows these objects to other records. None until the function has one."""
         self.has_ended = False
         self.lock = threading.RLock()
@@ -88,15 +84,16 @@ class ReadSet:
         self.given.clear()
         self.moved = None
 
-    def note_given(self, key: bytes, given: "list[GivenObject]", codec: Codec[Any]) -> None:
-        from .._collections.writes.moved_objects import MovedObjects  # most applications never need these modules
-
+    def note_given(
+        self, key: bytes, given: list[Given], codec: Codec[Any], new_tracker: Callable[[], ObjectTracker | None]
+    ) -> None:
         with self.lock:
             self.given.setdefault(key, []).extend(given)
-            moved = self.moved = self.moved or MovedObjects()
-        moved.note_read(key, given[0], codec)
+            moved = self.moved = self.moved or new_tracker()
+        if moved:
+            moved.note_read(key, given[0], codec)
 
-    def given_for_write(self, key: bytes, codec: Codec[Any]) -> "list[GivenObject]":
+    def given_for_write(self, key: bytes, codec: Codec[Any]) -> list[Given]:
         given = self.given.get(key, [])
         if self.moved and (followed := self.moved.given_for(key, given, codec)):
             given = self.given[key] = followed

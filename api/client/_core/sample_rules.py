@@ -20,12 +20,12 @@ from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.values.comparisons import Operand
 from ringhold.core.language.values.paths import NoValue, Path, names_of, path_text, values_at
 from ringhold.core.text.wording import worded
+from ringhold.core.wire.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of, is_understood
 
 from ...errors import InvalidRequest
 from ..operations import Filter
 from ..results import Match
 from .call_rules import is_number, sort_field, values_in
-from .declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of, is_understood
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import NamedAggregation

@@ -1,8 +1,7 @@
 """Converts the arguments of queries, watches and changes to protobuf requests, and all responses to results."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import fields
-from typing import Any, Self, TypeAlias
+from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
 
@@ -23,7 +22,6 @@ from ringhold.core.language.indexes.index_values import (
     CompoundValue,
     IndexValue,
     UntypedText,
-    encode_index_range,
     encode_index_value,
     large_floats,
 )
@@ -48,45 +46,26 @@ from ringhold.ring.hashing import PARTITIONS_MAX
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ..operations import AnyOf, Between, Filter, IndexSelection, MatchOptions, StartsWith, Where
+from ..operations import (
+    Filter,
+    MatchOptions,
+    index_request,
+    select,
+)
 from ..results import (
-    BackupSlot,
     Change,
-    ChangeHistory,
     ChangeKind,
     ClusterTopology,
-    CompletedBackup,
-    ContinuousBackup,
-    ExpiringUser,
     Explanation,
-    Healing,
-    HealingWait,
-    HealthProblem,
-    HeavyCaller,
-    HotKey,
     Match,
-    Move,
     MutationResult,
-    Node,
-    NodeActivity,
-    NodeLoad,
-    NodeStatus,
-    NodeWork,
-    OutcomeTables,
     Partition,
-    PlannedMove,
     Record,
-    ReplicaCopy,
     RequestOutcome,
-    RequestStages,
     Resolution,
-    SilentNode,
-    SlowRequest,
     TransactionResult,
-    UnhealthyReplica,
-    UnreachableNode,
-    WaitingTransactions,
     WithPrevious,
+    result_of,
 )
 from .cluster_operations import (
     AddNodes,
@@ -232,38 +211,6 @@ def error_in(result: kv_pb2.OperationResult | kv_pb2.MutationResult) -> Ringhold
     return error_for(Reason.UNKNOWN, "a batch response has the result of another operation")
 
 
-def query_request(
-    name: str,
-    value: IndexSelection | None,
-    prefix: Text | None,
-    start: IndexValue | None,
-    end: IndexValue | None,
-    where: Where | None = None,
-    hash_tag: Text | None = None,
-) -> kv_pb2.GetByIndexRequest:
-    """Creates a query for leading values, and a prefix or start <= value < end. Without these, for the whole index."""
-    has_range = start is not None or end is not None
-    if prefix is not None and has_range:
-        raise InvalidRequest(Reason.QUERY_INVALID, "a query takes only one of: prefix=; start= and end=")
-    query = kv_pb2.GetByIndexRequest(index=check_index_name(name))
-    fields = () if value is None else value if isinstance(value, tuple) else (value,)
-    if prefix is not None or has_range or value is None:
-        fields = (*fields, Between(start, end) if prefix is None else StartsWith(prefix))
-    select_values(query, fields, "value")
-    if hash_tag is not None:
-        query.hash_tag = to_bytes("hash_tag", hash_tag)
-        if not query.hash_tag:
-            raise InvalidRequest(Reason.QUERY_INVALID, "the hash tag is empty")
-        require_select(query)
-    if where is None:
-        return query
-    if not isinstance(where, Mapping):
-        raise wrong_type("where", 'a mapping like {"city": "Paris"}', where)
-    for other, wanted in where.items():
-        select_values(query.where.add(index=check_index_name(other)), wanted, f"where[{other!r}]")
-    return query
-
-
 def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) -> kv_pb2.GetByIndexRequest:
     if paths is not None:
         if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
@@ -324,54 +271,11 @@ def options_request(name: str, value: object, options: MatchOptions) -> kv_pb2.G
     if unknown := options.keys() - MatchOptions.__optional_keys__:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
     bounds = options.get("prefix"), options.get("start"), options.get("end")
-    query = query_request(
+    query = index_request(
         name, selector("value", value, *bounds), *bounds, options.get("where"), options.get("hash_tag")
     )
     require_select(query)
     return with_filter(query, options.get("filter"))
-
-
-class WatchedValue(bytes):
-    """The encoded value of a watch. A query reads it as the watch does, and so finds the same records."""
-
-    watch: kv_pb2.WatchRequest
-
-    def __new__(cls, watch: kv_pb2.WatchRequest) -> Self:
-        value = super().__new__(cls, watch.index.value)
-        value.watch = watch
-        return value
-
-
-def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: IndexSelection, name: str) -> None:
-    """Sets the match of a query or a further condition, in its shortest form."""
-    fields = wanted if isinstance(wanted, tuple) else (wanted,)
-    if not fields:
-        raise InvalidRequest(Reason.QUERY_INVALID, f"{name} is an empty tuple")
-    first = fields[0]
-    if len(fields) == 1 and (type(first) is str or type(first) is bytes):  # most queries; subclasses have rules below
-        query.equals = to_bytes(name, first)
-        return
-    if isinstance(first, WatchedValue):
-        query.infer_types = first.watch.infer_types
-        query.floats.extend(first.watch.floats)
-    for field in fields:
-        if isinstance(field, Mapping):
-            raise wrong_type("an index value", "a value, AnyOf, Between or StartsWith (query() takes a filter)", field)
-        given = (field.start, field.end) if isinstance(field, Between) else getattr(field, "values", (field,))
-        query.infer_types |= any(isinstance(each, UntypedText) for each in given)
-        query.floats.extend(large_floats(given))
-    if len(fields) > 1 or isinstance(only := fields[0], AnyOf) or excludes_start(only):
-        select_fields(query, fields, name)
-    elif isinstance(only, Between | StartsWith):
-        select_range(query, only)
-    else:
-        query.equals = encode_index_value(only, name)  # type: ignore[arg-type]  # it refuses None
-
-
-def excludes_start(wanted: object) -> bool:
-    if not isinstance(wanted, Between):
-        return False
-    return not check_bool("include_start", wanted.include_start) and wanted.start is not None
 
 
 def start_of(start: Text | None, after: Text | None) -> Text | None:
@@ -381,33 +285,6 @@ def start_of(start: Text | None, after: Text | None) -> Text | None:
     if start is not None:
         raise InvalidRequest(Reason.QUERY_INVALID, "a scan takes only one of: start=; after=")
     return key_after(to_bytes("after", after))
-
-
-def select_fields(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, fields: Iterable[Any], name: str) -> None:
-    for wanted in fields:
-        field = query.select.fields.add()
-        if isinstance(wanted, Between | StartsWith):
-            select_range(field, wanted)
-            if excludes_start(wanted):
-                field.range_after.CopyFrom(copy_message(field.range))
-            continue
-        field.any_of.SetInParent()
-        for each in wanted.values if isinstance(wanted, AnyOf) else (wanted,):
-            if isinstance(each, tuple):
-                raise wrong_type(name, "a value for each field, such as (AnyOf(1, 2), 3)", each)
-            field.any_of.values.add(value=None if each is None else encode_index_value(each, name))
-
-
-def select_range(
-    query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter | kv_pb2.FieldSelection, wanted: Between | StartsWith
-) -> None:
-    if isinstance(wanted, StartsWith):
-        query.prefix = to_bytes("prefix", wanted.prefix)
-        return
-    start, end = encode_index_range(wanted.start, wanted.end)
-    if check_bool("include_end", wanted.include_end) and wanted.end is not None and end is not None:
-        end += b"\x00"  # the next sequence of bytes
-    select(query, None, start, end)
 
 
 def delete_range_request(
@@ -489,22 +366,6 @@ def scan_request(
     return scan
 
 
-def select(
-    query: PageRequest | kv_pb2.IndexFilter | kv_pb2.FieldSelection | kv_pb2.DeleteRangeRequest,
-    prefix: Text | None,
-    start: Text | None,
-    end: Text | None,
-) -> None:
-    if prefix is not None:
-        query.prefix = to_bytes("prefix", prefix)
-        return
-    query.range.SetInParent()
-    if start is not None:
-        query.range.start = to_bytes("start", start)
-    if end is not None:
-        query.range.end = to_bytes("end", end)
-
-
 def indexes_of(
     entries: Iterable[kv_pb2.IndexEntry] | Iterable[cluster_pb2.ExplainedEntry],
 ) -> dict[str, list[bytes]]:
@@ -562,63 +423,6 @@ def behind_ms_of(answer: kv_pb2.Header | PageResponse) -> int | None:
     if not answer.stale:
         return 0
     return answer.behind_ms if answer.HasField("behind_ms") else None
-
-
-def result_of[Result](kind: type[Result], message: Message, **given: Any) -> Result:
-    """Converts a message to the dataclass that has fields of the same names; `given` has those that differ.
-
-    Repeated fields become tuples, enumerations the names of their values. An optional field that is not set is None.
-    """
-    names = {field.name for field in fields(kind)} - given.keys()  # type: ignore[arg-type]
-    copied = {field.name: _value_of(message, field) for field in message.DESCRIPTOR.fields if field.name in names}
-    return kind(**copied, **given)
-
-
-def _value_of(message: Message, field: Any) -> object:
-    value = getattr(message, field.name)
-    if field.has_presence and not message.HasField(field.name):
-        return None
-    if field.enum_type:
-        known = field.enum_type.values_by_number  # a newer node may send others
-        # Value 0 is named PREFIX_UNSPECIFIED, which gives the prefix to remove.
-        return known.get(value, known[0]).name.removeprefix(known[0].name.removesuffix("UNSPECIFIED"))
-    if field.message_type:
-        kind = NESTED[field.message_type.name]
-        return tuple(result_of(kind, each) for each in value) if field.is_repeated else result_of(kind, value)
-    return tuple(value) if field.is_repeated else value
-
-
-NESTED: Mapping[str, type[Any]] = {
-    kind.__name__: kind
-    for kind in (
-        BackupSlot,
-        ChangeHistory,
-        CompletedBackup,
-        ContinuousBackup,
-        ExpiringUser,
-        Healing,
-        HealingWait,
-        HealthProblem,
-        HeavyCaller,
-        HotKey,
-        Move,
-        Node,
-        NodeActivity,
-        NodeLoad,
-        NodeStatus,
-        NodeWork,
-        OutcomeTables,
-        PlannedMove,
-        ReplicaCopy,
-        RequestStages,
-        SilentNode,
-        SlowRequest,
-        UnhealthyReplica,
-        UnreachableNode,
-        WaitingTransactions,
-    )
-}
-"""The dataclasses of nested messages, by the name that they share with their message."""
 
 
 def topology_of(answer: cluster_pb2.TopologyResponse) -> ClusterTopology:

@@ -5,10 +5,10 @@ from collections.abc import Callable
 import grpc
 
 from ringhold.core.text.addresses import join_address, parse_address, split_ip
-from ringhold.core.text.connection_failures import HttpPorts, in_plain_words
 from ringhold.core.wire.channels import ChannelTls
 from ringhold.core.wire.status import REFUSED_STREAM, from_rpc_error
 
+from ...connecting.connection_failures import HttpPorts, in_plain_words
 from ...errors import Reason, RingholdError
 from .channels import RECONNECT_S_MAX, now_s
 from .tls import ClientTls, explain_failure

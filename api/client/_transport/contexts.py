@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from ringhold.core.host.files import read_utf8
+from ringhold.core.wire.access_requests import check_token
 
 from ...errors import InvalidRequest, Reason
-from .._core.access import check_token
 from .tls import Tls
 
 URL_SCHEME = "ringhold://"

@@ -15,9 +15,9 @@ from weakref import ref
 
 from ringhold.core.text.addresses import Address, InvalidAddress, is_loopback, parse_address, split_ip
 from ringhold.core.wire.backoff import longest_pause_s
-from ringhold.core.wire.dialer import Dialer, start_dialing
 from ringhold.core.wire.frames import AGE_S_MAX, IDLE_S_MAX, InvalidFrame
 
+from ...connecting.dialer import Dialer, start_dialing
 from .._core.config import ClientConfig
 from .._core.routing import KnownNode, Routing
 from .channels import now_s

@@ -14,7 +14,6 @@ from google.rpc.status_pb2 import Status
 
 from ringhold.core.host.forks import FORKS
 from ringhold.core.text.addresses import Address
-from ringhold.core.wire.dialer import READ_BYTES, Dialer, shut_down, wait_for_socket
 from ringhold.core.wire.frames import (
     HEAD,
     PONG,
@@ -30,6 +29,7 @@ from ringhold.core.wire.frames import (
 )
 from ringhold.core.wire.status import from_status
 
+from ...connecting.dialer import READ_BYTES, Dialer, shut_down, wait_for_socket
 from ...errors import Reason, error_for
 from ...limits import KIB, MIB
 from .._core.calls import AttemptFailed, Event, ResponseReceived

@@ -14,8 +14,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ringhold.core.text.addresses import parse_address, split_ip
-from ringhold.core.wire.dialer import Dialer, Target, start_dialing
 
+from ...connecting.dialer import Dialer, Target, start_dialing
 from .._core.config import ClientConfig
 from .._core.routing import ProbeReport
 from .channels import now_s

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from math import inf
 
 from ringhold.core.language.arguments import wrong_type
+from ringhold.core.wire.access_requests import check_token, credentials
 
 from ...errors import AccessDenied, Reason
-from .._core.access import check_token, credentials
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest
 from .._core.routing import Metadata
 from .channels import now_s

@@ -7,13 +7,13 @@ from functools import partial
 
 from ringhold.api.cli.options import ClientOptions
 from ringhold.api.client import Client, ClusterStatus, ClusterTopology, NodeActivity, NodeStatus, UnreachableNode
-from ringhold.api.client._core.declared_indexes import outdated_text
 from ringhold.api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ringhold.api.views.cluster import open_names
 from ringhold.api.views.errors import error_message
 from ringhold.api.views.output import size_text
 from ringhold.core.language.indexes.time_zones import changed_zones
 from ringhold.core.text.open_nodes import CLOSING_ADVICE, open_nodes_text
+from ringhold.core.wire.declared_indexes import outdated_text
 from ringhold.core.wire.old_clusters import check_level
 from ringhold.ring.hashing import hashed_part
 from ringhold.ring.placement import partition_shortage

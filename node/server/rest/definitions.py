@@ -9,7 +9,12 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Raw, field
 
-from ringhold.api.client._core.declared_indexes import (
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.core.language.documents.json_forms import json_bytes
+from ringhold.core.language.filters.parsing import invalid_filter
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, SIGNED_RULES
+from ringhold.core.wire.declared_indexes import (
     MAY_BE_BUILDING,
     DeclaredIndex,
     declared_index_of,
@@ -19,11 +24,6 @@ from ringhold.api.client._core.declared_indexes import (
     rebuilt_index,
     running_successor,
 )
-from ringhold.api.errors import Reason, error_for
-from ringhold.api.proto.ringhold.v1 import indexes_pb2
-from ringhold.core.language.documents.json_forms import json_bytes
-from ringhold.core.language.filters.parsing import invalid_filter
-from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, SIGNED_RULES
 
 from ..methods import INDEXES
 from . import models

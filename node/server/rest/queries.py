@@ -9,8 +9,6 @@ from typing import Annotated, Any, Final, TypeAlias
 from google.protobuf.message import Message
 from msgspec import UNSET, Meta, UnsetType, field
 
-from ringhold.api.client._core.call_rules import check_no_wildcard
-from ringhold.api.client._core.index_names import missing_index
 from ringhold.api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.core.language.documents.json_forms import (
@@ -25,7 +23,8 @@ from ringhold.core.language.filters.parsing import invalid_filter
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
 from ringhold.core.language.indexes.index_values import IndexValue, encode_index_range, encode_index_value
 from ringhold.core.language.indexes.selections import exclude_start, require_select, selects_whole_index
-from ringhold.core.language.keys import key_after
+from ringhold.core.language.keys import check_no_wildcard, key_after
+from ringhold.core.wire.declared_indexes import missing_index
 from ringhold.core.wire.filtered import Request, set_filter
 
 from ...state.reading.queries import FILTERS_MAX, RANGES_MAX

@@ -7,12 +7,12 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from ringhold.api.client._core.call_rules import check_no_wildcard
 from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.documents.json_forms import TypeName, parse_bytes, parse_index_value
 from ringhold.core.language.indexes.index_values import IndexValue
+from ringhold.core.language.keys import check_no_wildcard
 
 from .models import Bytes, WrittenIndexValue
 from .problems import malformed

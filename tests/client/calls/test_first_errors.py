@@ -17,9 +17,9 @@ from support.virtual_time import virtual_time
 
 from ringhold import AsyncClient, Client, CompareField, InvalidRequest, ModelMismatch, Set
 from ringhold.api.client._core.value_codecs import CODECS
+from ringhold.api.connecting.connection_failures import HttpPorts, in_plain_words
 from ringhold.api.errors import Reason, error_for
 from ringhold.core.language.documents.json_values import missing_values_in
-from ringhold.core.text.connection_failures import HttpPorts, in_plain_words
 from ringhold.core.text.wording import IS_COMMAND_LINE
 
 NAN = float("nan")

@@ -20,8 +20,8 @@ from support.planner_cases import Cases
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncClient, ClientConfig, Index, InvalidRequest, ModelMismatch, RingholdError, Set
-from ringhold.api.client._core.declared_indexes import outdated_text
 from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.wire.declared_indexes import outdated_text
 from ringhold.node.control.admin.health_advice import HEALTH_ADVICE
 from ringhold.node.requests.query.execution import sort_warnings
 

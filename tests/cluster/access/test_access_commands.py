@@ -11,7 +11,7 @@ from support.nodes import node_processes, run_ringhold, running_nodes
 
 from ringhold import Client, DeleteUser, Grant, RevokeToken, Right, Role, User
 from ringhold.api.cli.commands.access import takes_last_admin_token
-from ringhold.api.client._core.access import AccessList, TokenDescription
+from ringhold.core.wire.access_requests import AccessList, TokenDescription
 
 pytestmark = pytest.mark.long
 

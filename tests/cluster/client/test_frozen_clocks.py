@@ -12,8 +12,8 @@ from support.nodes import wait_until
 from support.silent_ports import frozen_address
 
 from ringhold import AsyncClient, Client, ClientConfig, TimedOut
-from ringhold.api.client._core.access import token_operation
 from ringhold.core.host.real_time import real_time_s
+from ringhold.core.wire.access_requests import token_operation
 from ringhold.testing import LocalCluster
 
 pytestmark = pytest.mark.long

@@ -20,8 +20,8 @@ from support.local_directories import nodes_of, wait_until_stopped
 from support.nodes import wait_until
 
 from ringhold import AsyncClient, Client, InDoubt
-from ringhold.core.local import directories
-from ringhold.core.local.directories import DATABASE_FILES, check_owners
+from ringhold.api.connecting import directories
+from ringhold.api.connecting.directories import DATABASE_FILES, check_owners
 from ringhold.core.local.locks import LockFile
 
 OTHER_USER = 65534

@@ -31,11 +31,11 @@ from ringhold import AccessDenied, AsyncClient, Client, InvalidRequest, Unavaila
 from ringhold.api import backup
 from ringhold.api.backup.continuous.following import Archiver
 from ringhold.api.backup.retention import proven_ms
+from ringhold.api.connecting.directories import NodeHandle
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.core.host.installation import PACKAGE
 from ringhold.core.host.interpreter import python_executable
-from ringhold.core.local.directories import NodeHandle
 from ringhold.core.local.locks import CLIENTS_FILE, GATE_FILE, LOG_FILE, is_locked
 from ringhold.gossip.http import PATH_PREFIX
 from ringhold.node.cluster.replication.downtime import LAG_KEY, WALL_CLOCK_KEY

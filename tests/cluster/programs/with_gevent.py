@@ -13,8 +13,8 @@ from contextlib import closing, suppress  # noqa: E402
 import gevent  # noqa: E402
 
 from ringhold import Client, Set  # noqa: E402
+from ringhold.api.connecting.dialer import Dialer  # noqa: E402
 from ringhold.core.host.forks import FORKS  # noqa: E402
-from ringhold.core.wire.dialer import Dialer  # noqa: E402
 
 warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)
 KEY = f"gevent/{os.getpid()}"

@@ -29,8 +29,8 @@ from ringhold import (
 )
 from ringhold.api.client._core.calls import AttemptFailed, Call, ResponseReceived, SendRequest
 from ringhold.api.client._core.pages import Pages
-from ringhold.api.client._core.wire import query_request, scan_request
-from ringhold.api.client.operations import branch_of, comparison_of
+from ringhold.api.client._core.wire import scan_request
+from ringhold.api.client.operations import branch_of, comparison_of, index_request
 from ringhold.api.client.results import Record, TransactionResult
 from ringhold.api.errors import TRANSIENT_ERRORS
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest, WatchRequest
@@ -188,7 +188,7 @@ class ApplicationClient(WorkloadClient):
         """None stands for a Get."""
         return [
             None,
-            Pages(query=query_request("lock", key, None, None, None), page_size=10, with_records=True),
+            Pages(query=index_request("lock", key, None, None, None), page_size=10, with_records=True),
             Pages(query=scan_request(key, None, None), page_size=10),
         ]
 
@@ -238,7 +238,7 @@ class ApplicationClient(WorkloadClient):
         """The pages of a scan, or of a query with a condition, have each key once and in order (P4)."""
         pages, expected = Pages(query=scan_request(self._range, None, None), page_size=3), self._present
         if self._rng.random() < 0.5:
-            pages = Pages(query=query_request("range", self._range, None, None, None, {"odd": b"\1"}), page_size=3)
+            pages = Pages(query=index_request("range", self._range, None, None, None, {"odd": b"\1"}), page_size=3)
             expected = {key for key in expected if key[-1] % 2}
         keys: list[bytes] = []
         while call := self._core.page(pages, TIMEOUT_S):

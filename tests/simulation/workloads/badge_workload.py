@@ -8,9 +8,9 @@ import asyncio
 import json
 
 from ringhold import Delete, Operation, Set
-from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
 from ringhold.api.errors import DuplicateValue, InDoubt, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.core.wire.declared_indexes import create_request, rebuild_request
 
 from ..checkers.badge_ledger import BADGES, BADGES_PER_SHARD, PREFIX, BadgeLedger
 from ..world.simulator import Simulator

@@ -14,12 +14,12 @@ from itertools import combinations
 from typing import Any, ClassVar
 
 from ringhold import InDoubt, KeyNotFound, RingholdError, Set
-from ringhold.api.client._core.declared_indexes import rebuild_request
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest, DropIndexRequest
 from ringhold.api.proto.ringhold.v1.kv_pb2 import Comparison, TransactRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.core.wire.declared_indexes import rebuild_request
 
 from ..checkers.dependency_cycles import Append, ListRead, Transaction, anomalies
 from ..checkers.history import Completion

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from itertools import batched
 from typing import Any
 
-from ringhold.api.client._core.declared_indexes import rebuild_request
+from ringhold.core.wire.declared_indexes import rebuild_request
 
 from ..checkers.index_ledger import KEYS
 from ..checkers.index_model import Definition

@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 from ringhold import Set
 from ringhold.api.client._core.pages import Pages
-from ringhold.api.client._core.wire import query_request
+from ringhold.api.client.operations import index_request
 from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 
@@ -48,7 +48,7 @@ class Registrar(TransactionClient):
                 self.require(isinstance(result, int), f"the sign-up of {key!r} ends with {result!r}")
 
     async def look_up(self, address: str, holder: bytes) -> None:
-        pages = Pages(query=query_request("email", address, None, None, None), page_size=10)
+        pages = Pages(query=index_request("email", address, None, None, None), page_size=10)
         found = [match.key for match in await self._call(self._core.page(pages, self._settings.timeout_s))]
         self.require(found == [holder], f"a lookup finds {found}, although {holder!r} has {address}")
 

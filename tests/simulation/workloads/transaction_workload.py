@@ -17,8 +17,8 @@ from ringhold.api.client._async.transactions import validate_reads
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.read_sets import ReadSet, Records
-from ringhold.api.client._core.wire import query_request, resolve_request, transaction_result_of
-from ringhold.api.client.operations import branch_of, comparison_of
+from ringhold.api.client._core.wire import resolve_request, transaction_result_of
+from ringhold.api.client.operations import branch_of, comparison_of, index_request
 from ringhold.api.client.results import Record, RequestOutcome, TransactionResult
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
@@ -386,7 +386,7 @@ class Banker(TransactionClient):
             self._receipts += len(keys)  # it may still replace later ones
             raise
         self._trace.count("transfer" if result.succeeded else "transfer refused")
-        pages = Pages(query=query_request("receipt", tag, None, None, None), page_size=10, with_records=False)
+        pages = Pages(query=index_request("receipt", tag, None, None, None), page_size=10, with_records=False)
         found, expected = [], [Reason.INCOMPLETE] * self._settings.may_fail
         while call := self._core.page(pages, self._settings.timeout_s):
             found += [match.key for match in await self._call(call, *expected)]

@@ -28,8 +28,8 @@ from ringhold.api.client._core.calls import (
 from ringhold.api.client._core.client_core import ClientCore, Pages
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.window import ClientWindows
-from ringhold.api.client._core.wire import query_request, resolve_request
-from ringhold.api.client.operations import Consistency, Delete, Get, Operation, Set
+from ringhold.api.client._core.wire import resolve_request
+from ringhold.api.client.operations import Consistency, Delete, Get, Operation, Set, index_request
 from ringhold.api.client.results import Match, Record, Resolution
 from ringhold.api.client.results import RequestOutcome as Resolved
 from ringhold.api.errors import Incomplete, InDoubt, KeyNotFound, Overloaded, ReadOnly, RingholdError, Unavailable
@@ -338,7 +338,7 @@ class WorkloadClient:
         """Read all pages of a query, with random pauses."""
         partial = self._settings.may_fail and self._rng.random() < 0.15
         pages = Pages(
-            query=query_request(query.index, None, None, query.start, query.end),
+            query=index_request(query.index, None, None, query.start, query.end),
             descending=query.descending,
             with_records=query.with_records,
             allow_partial=partial,

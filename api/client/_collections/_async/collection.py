@@ -1,4 +1,8 @@
-"""Records as objects of a model. See docs/guide/models.md."""
+"""The public class of a collection, which stores records as objects of a model. See docs/guide/models.md.
+
+Most methods only check their arguments and delegate. `_space` translates filters, orders and patches, and loads and
+writes objects (model_spaces.py). `_keys` converts keys, and `_indexes` manages the indexes that the model declares.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
@@ -18,13 +22,13 @@ from ringhold.core.language.arguments import (
     check_int,
     wrong_type,
 )
+from ringhold.core.wire.declared_indexes import DeclaredIndex
 
 from ..._async.iterators import AsyncResults
 from ..._async.queries import AsyncQuery
 from ..._async.records import AsyncRecordStore
 from ..._async.sender import sender_of
 from ..._async.watch import AsyncWatch
-from ..._core.declared_indexes import DeclaredIndex
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.pages import DEFAULT_PAGE_SIZE
 from ..._core.value_codecs import Model
@@ -38,6 +42,7 @@ from ...operations import (
     Filter,
     Get,
     Indexes,
+    OnLoss,
     OrderBy,
     PlannedOptions,
     ResumableOptions,
@@ -66,7 +71,7 @@ from ..schema.keys import bound_text, text_order_error
 from ..schema.models import check_is_object, is_model, not_a_model
 from ..schema.pydantic_versions import check_pydantic_version
 from ..schema.shards import ShardedKeys, ShardValue, keys_of
-from ..writes.writer import ModelWriter, OnLoss
+from ..writes.writer import ModelWriter
 from .collection_indexes import AsyncCollectionIndexes
 from .migrations import AsyncPageMigration
 from .model_spaces import AsyncCollectionSpace
@@ -120,7 +125,7 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         self._keys = keys_of(model, prefix, shard_key, key_type)
         self._indexes = AsyncCollectionIndexes(client=client, keys=self._keys, index_prefix=index_prefix)
         super().__init__(AsyncCollectionSpace(client=client, keys=self._keys, indexes=self._indexes, writer=writer))
-        sender_of(client).has_collections = True
+        sender_of(client).has_collections = True  # its errors about indexes then have advice for models
 
     def __repr__(self) -> str:
         return f"<AsyncCollection of {self.model.__name__} at {format_key(self.prefix)} in {self.client!r}>"
@@ -131,6 +136,7 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         Its queries go to one partition, and its transactions take one command unless they change a unique value. This
         method sends no request, so there is no need to keep its result.
         """
+        # The copies share the writer and what is known of the indexes. Only the keys and their prefix differ.
         shard: AsyncCollection[Model, Any, Any] = copy(self)
         shard._keys = self._sharded_keys().of_shard(value)
         shard.prefix = shard._keys.prefix
@@ -433,7 +439,7 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         return await self._space.delete_range(self._range(given), dry_run=dry_run)
 
     def _range(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        """Returns the options with validated string bounds."""
+        """Returns the options with their bounds as text. Raises if a bound or the prefix does not suit the keys."""
         bounds = {name: bound_text(name, given[name]) for name in BOUNDS if given.get(name) is not None}
         self._keys.check_bounds(given.get("prefix"), *bounds.values())
         return {**given, **bounds}

@@ -15,6 +15,14 @@ from ringhold.api.errors import (
     format_key,
 )
 from ringhold.core.language.arguments import Duration, check_bool, check_index_name, check_str
+from ringhold.core.wire.declared_indexes import (
+    MAY_BE_READY,
+    DeclaredIndex,
+    DeclaredIndexState,
+    IndexListing,
+    definition_of,
+    is_understood,
+)
 from ringhold.ring.access import Right, permissions_of
 from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
 
@@ -23,14 +31,6 @@ from ..._async.paging import PAUSE_S_MAX, PAUSES_S, index_listing
 from ..._async.sampler import AsyncSampler
 from ..._async.sender import AsyncSender, sender_of
 from ..._core.application_warnings import warn_application
-from ..._core.declared_indexes import (
-    MAY_BE_READY,
-    DeclaredIndex,
-    DeclaredIndexState,
-    IndexListing,
-    definition_of,
-    is_understood,
-)
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedTuple
 from ..._core.zone_advice import with_model_remedy

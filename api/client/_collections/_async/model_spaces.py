@@ -18,7 +18,7 @@ from ringhold.core.wire.hash_tags import tag_of
 
 from ..._async.diagnostics import AsyncDiagnostics
 from ..._async.iterators import AsyncMatches, AsyncResults
-from ..._async.key_spaces import AsyncKeySpace, Options
+from ..._async.key_spaces import Options
 from ..._async.match_patches import AsyncMatchPatches
 from ..._async.queries import AsyncQuery
 from ..._async.run import read_and_write
@@ -57,6 +57,7 @@ from .collection_matches import (
 )
 from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
 from .index_lookups import AsyncCollectionLookup, AsyncLookup
+from .json_spaces import AsyncJsonSpace
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import Measures
@@ -68,7 +69,7 @@ if TYPE_CHECKING:
 CONDITIONS = ("if_absent", "if_present", "if_version")
 
 
-class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
+class AsyncModelSpace(AsyncJsonSpace[Model, Key], ABC):
     """Filters, sorts, aggregates and patches records by their objects (P18, P21), with the names of Python."""
 
     keeps_unknown_fields = True
@@ -92,7 +93,11 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
     def fitting(
         self, record: Record, on_mismatch: OnMismatch, wanted: ModelFilter | None = None
     ) -> Record[Model, Key] | None:
-        """Loads a record. Returns None if it fails `wanted`, or if it does not fit and `on_mismatch` is given."""
+        """Loads a record for a result. Returns None to leave it out, because its object does not match `wanted`.
+
+        A record that does not fit the model raises ModelMismatch. `on_mismatch` gets that error instead, and the record
+        is left out too.
+        """
         try:
             found = self.decoded(record)
             return found if wanted is None or wanted.holds_for(found.value, record) else None
@@ -112,7 +117,11 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
             return None
 
     def converter(self, on_mismatch: OnMismatch, wanted: ModelFilter) -> Callable[[Record], Record[Model, Key] | None]:
-        """Returns `fitting` for one query, without the steps that have nothing to do in it."""
+        """Returns the function that turns each record of a query into its result, as `fitting` does.
+
+        Usually the nodes have evaluated the whole filter and no `on_mismatch` is given. Then loading is all there is to
+        do, and leaving out the test and the handler saves time for every record.
+        """
         if on_mismatch is None and not wanted.checks_objects:
             return self.decoded
         return lambda record: self.fitting(record, on_mismatch, wanted)
@@ -135,8 +144,8 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
         timeout = options.get("timeout")
         wanted = self.condition_of(options)
         await self.before_write(whole_key)
-        # The cluster does not check the other fields. A record that it returned might fail to load after the write.
-        # It would not check the shard key either.
+        # The cluster can apply a simple patch without a read, but knows nothing of the model. So the client reads first
+        # if it must return the object, which might not load, or if the patch could move the record to another shard.
         may_skip_read = not check_bool("return_record", return_record) and not self.keys.depend_on(patch.paths)
         if (
             may_skip_read
@@ -150,7 +159,7 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
                 if not upsert:  # the cluster's own upsert knows neither defaults nor required fields
                     raise
             except RingholdError as error:
-                # The model may have a default for a missing field.
+                # The cluster can't edit a field that the record lacks, but the client can start from its default.
                 if error.reason not in (Reason.RECORD_NOT_PATCHABLE, Reason.PATCHES_TOO_LARGE):
                     raise
         timeout_s = self.client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
@@ -324,7 +333,7 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
 
         def in_order(order: ModelOrder, record: Record) -> Record[Model, Key]:
             found = self.decoded(record)
-            wanted.holds_for(found.value, record)  # `may_match` has kept a record for which this raises
+            wanted.holds_for(found.value, record)  # raises for a doubtful record, which `may_match` has let through
             order.check_next(found.value, record.key)
             return found
 

@@ -13,13 +13,13 @@ from ringhold.api.errors import Incomplete, InvalidRequest, Reason, RingholdErro
 from ringhold.core.language.arguments import Duration, NoDefault
 from ringhold.core.language.indexes.conversions import convert_text
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.wire.declared_indexes import DeclaredIndex, definition_of, is_understood
 
 from ..._async.iterators import AsyncMatches
 from ..._async.key_spaces import Options
 from ..._async.queries import AsyncQuery
 from ..._core.application_warnings import warn_application
 from ..._core.call_rules import values_in
-from ..._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from ..._core.outside_calls import running
 from ...operations import Between, StartsWith
 from ...results import Record, ValueCount

@@ -23,6 +23,7 @@ from ringhold.core.language.arguments import Duration
 from ringhold.core.language.documents.relations import field_relates
 from ringhold.core.language.values.paths import names_of
 from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.declared_indexes import field_texts
 from ringhold.core.wire.transactions import Operator
 from ringhold.ring.feature_levels import JUDGMENTS_LEVEL
 
@@ -34,7 +35,6 @@ from ..._async.sender import sender_of
 from ..._async.transact import AsyncTransaction
 from ..._async.transaction_queries import TransactionSelection
 from ..._core.conflicts import conflict_pauses
-from ..._core.declared_indexes import field_texts
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.record_changes import patched_value
 from ..._core.value_codecs import CODECS, Codec, Model, writer_of
@@ -81,6 +81,7 @@ from ..view_notation import (
 from ..writes.patches import ModelPatch
 from ..writes.writer import ModelWriter
 from .index_lookups import AsyncLookup
+from .json_spaces import AsyncJsonSpace
 from .model_spaces import CONDITIONS, AsyncModelSpace, ttl_options
 from .view_indexes import AsyncViewIndexes, AsyncViewLookup
 
@@ -113,7 +114,7 @@ def typed_space_of(client: "AsyncClient", prefix: bytes, codec: Codec[Model]) ->
     return AsyncTypedSpace(client=client, prefix=prefix, codec=codec)
 
 
-class AsyncTypedSpace(AsyncKeySpace[Model]):
+class AsyncTypedSpace(AsyncJsonSpace[Model]):
     """The values of any type. The nodes may read their fields only if loading converts none of them."""
 
     keeps_unknown_fields = True

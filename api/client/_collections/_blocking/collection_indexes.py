@@ -17,14 +17,7 @@ from ringhold.api.errors import (
     format_key,
 )
 from ringhold.core.language.arguments import Duration, check_bool, check_index_name, check_str
-from ringhold.ring.access import Right, permissions_of
-from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
-
-from ..._blocking.paging import PAUSE_S_MAX, PAUSES_S, index_listing
-from ..._blocking.sampler import Sampler
-from ..._blocking.sender import Sender, sender_of
-from ..._core.application_warnings import warn_application
-from ..._core.declared_indexes import (
+from ringhold.core.wire.declared_indexes import (
     MAY_BE_READY,
     DeclaredIndex,
     DeclaredIndexState,
@@ -32,6 +25,13 @@ from ..._core.declared_indexes import (
     definition_of,
     is_understood,
 )
+from ringhold.ring.access import Right, permissions_of
+from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
+
+from ..._blocking.paging import PAUSE_S_MAX, PAUSES_S, index_listing
+from ..._blocking.sampler import Sampler
+from ..._blocking.sender import Sender, sender_of
+from ..._core.application_warnings import warn_application
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedTuple
 from ..._core.zone_advice import with_model_remedy

@@ -25,6 +25,7 @@ from ringhold.core.language.arguments import Duration
 from ringhold.core.language.documents.relations import field_relates
 from ringhold.core.language.values.paths import names_of
 from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.declared_indexes import field_texts
 from ringhold.core.wire.transactions import Operator
 from ringhold.ring.feature_levels import JUDGMENTS_LEVEL
 
@@ -35,7 +36,6 @@ from ..._blocking.sender import sender_of
 from ..._blocking.transact import Transaction
 from ..._blocking.transaction_queries import TransactionSelection
 from ..._core.conflicts import conflict_pauses
-from ..._core.declared_indexes import field_texts
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.record_changes import patched_value
 from ..._core.value_codecs import CODECS, Codec, Model, writer_of
@@ -82,6 +82,7 @@ from ..view_notation import (
 from ..writes.patches import ModelPatch
 from ..writes.writer import ModelWriter
 from .index_lookups import Lookup
+from .json_spaces import JsonSpace
 from .model_spaces import CONDITIONS, ModelSpace, ttl_options
 from .view_indexes import ViewIndexes, ViewLookup
 
@@ -114,7 +115,7 @@ def typed_space_of(client: "Client", prefix: bytes, codec: Codec[Model]) -> KeyS
     return TypedSpace(client=client, prefix=prefix, codec=codec)
 
 
-class TypedSpace(KeySpace[Model]):
+class TypedSpace(JsonSpace[Model]):
     """The values of any type. The nodes may read their fields only if loading converts none of them."""
 
     keeps_unknown_fields = True

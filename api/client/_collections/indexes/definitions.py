@@ -28,8 +28,14 @@ from ringhold.core.language.indexes.index_fields import IndexField, parse_path, 
 from ringhold.core.language.indexes.time_zones import are_alike, by_name
 from ringhold.core.language.subclasses import Exact, base_value
 from ringhold.core.language.values.paths import escaped_name, names_of
+from ringhold.core.wire.declared_indexes import (
+    DeclaredIndex,
+    check_zones,
+    definition_of,
+    definition_text,
+    has_other_zones,
+)
 
-from ..._core.declared_indexes import DeclaredIndex, check_zones, definition_of, definition_text, has_other_zones
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedTuple
 from ..._core.zone_advice import with_model_remedy

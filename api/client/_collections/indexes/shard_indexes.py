@@ -17,8 +17,8 @@ from collections.abc import Collection, Iterator, Sequence
 
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.indexes.time_zones import by_name
+from ringhold.core.wire.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
 
-from ..._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
 from ..schema.descriptors import FieldDescriptor, descriptor_of
 from ..schema.shards import ShardedKeys
 from .definitions import CASELESS, WORDS, ModelIndexField

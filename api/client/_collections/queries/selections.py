@@ -29,8 +29,8 @@ from ringhold.core.language.indexes.sort_orders import MAY_QUERY_NO_INDEX, SCANS
 from ringhold.core.language.indexes.time_zones import abbreviated
 from ringhold.core.language.subclasses import Exact, is_day
 from ringhold.core.language.values.paths import names_of
+from ringhold.core.wire.declared_indexes import DeclaredIndex, definition_of, is_understood
 
-from ..._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedFilter
 from ...operations import AnyOf, Filter, OrderBy

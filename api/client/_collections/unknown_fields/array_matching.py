@@ -10,8 +10,7 @@ from typing import Any
 
 from msgspec.json import encode
 
-from ringhold.core.language.documents.precision import is_read_as, rough_forms
-
+from .precision import is_read_as, rough_forms
 from .trial_loads import TRIALS_MAX
 
 PAIRS_MAX = 100_000

@@ -9,8 +9,6 @@ from typing import Any
 
 import msgspec
 
-from ringhold.core.language.documents.precision import in_type_of
-
 from ..schema.models import ModelField, parsed, unchecked_json
 from ..schema.objects import is_same
 from .carried_parts import UnknownField, restore_unread
@@ -18,6 +16,7 @@ from .doubts import SKIPPED, Doubt, Problem
 from .given_objects import GivenObject, History
 from .object_snapshots import snapshot_of
 from .overlay import Overlay
+from .precision import in_type_of
 from .record_matching import RecordMatching
 from .stored_record import StoredRecord, remove_field, set_field
 from .trial_loads import TrialLoads, json_differences

@@ -10,11 +10,10 @@ from typing import Any
 
 import msgspec
 
-from ringhold.core.language.documents.precision import is_read_as, is_respelling
-
 from ..schema.objects import is_same
 from .carried_parts import CarriedPart, SkippedElements, UnknownField
 from .object_snapshots import members_of
+from .precision import is_read_as, is_respelling
 from .written_parts import FieldPath, WrittenPart
 
 

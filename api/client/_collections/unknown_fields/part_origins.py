@@ -23,10 +23,9 @@ from typing import Any
 
 from msgspec.json import encode
 
-from ringhold.core.language.documents.precision import is_read_as
-
 from .array_matching import grouped
 from .handed_out import HandedOut
+from .precision import is_read_as
 from .written_parts import Elements, WrittenPart
 
 

@@ -9,12 +9,11 @@ from collections.abc import Container, Hashable, Iterator, Mapping
 
 from msgspec.json import encode
 
-from ringhold.core.language.documents.precision import is_read_as, is_rounded
-
 from .array_matching import grouped
 from .doubts import Doubt, Problem
 from .given_objects import LoadedNumber
 from .handed_out import ROUNDED_TYPES, HandedOut
+from .precision import is_read_as, is_rounded
 from .written_parts import WrittenPart
 
 

@@ -9,7 +9,6 @@ from typing import Any, TypeAlias, get_args
 import msgspec
 from typing_extensions import is_typeddict
 
-from ringhold.core.language.documents.precision import is_respelling
 from ringhold.core.language.values.paths import MISSING
 
 from ..schema.exact_decimals import decimals_of, with_exact_decimals
@@ -36,6 +35,7 @@ from ..schema.objects import Path, key_text
 from ..schema.plain_models import adapter_of_kind
 from .array_matching import agrees, grouped, similar_positions, stored_positions
 from .object_snapshots import ARRAYS, members_of
+from .precision import is_respelling
 from .trial_loads import LOADING_ERRORS, TrialLoads
 
 FieldPath: TypeAlias = tuple[str, ...]

@@ -13,6 +13,7 @@ import msgspec
 from ringhold.core.language.documents.json_values import encode_json, to_json_types, validated_model
 
 from ..._core.model_mismatch import ModelMismatch
+from ...operations import OnLoss
 from ..schema.annotations import explained
 from ..schema.exact_decimals import reading_exact_decimals
 from ..schema.loading import load_model
@@ -20,7 +21,7 @@ from ..schema.models import annotation_parts, is_model, mismatch
 from ..schema.objects import Path, converted_by_msgspec, differences
 from ..schema.pydantic_versions import check_pydantic_version
 from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
-from .writer import ModelWriter, OnLoss, limited_value_depth
+from .writer import ModelWriter, limited_value_depth
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:

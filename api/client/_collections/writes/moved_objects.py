@@ -75,8 +75,9 @@ class MovedObjects:
                 self._histories[key] = given[0].history, codec
             return list(given)
 
-    def note_created(self, value: Any, history: History, codec: Codec[Any]) -> None:
+    def note_created(self, value: Any, given: GivenObject, codec: Codec[Any]) -> None:
         """Enters the parts of a new record in its history. Only those of other records continue anything."""
+        history = given.history
         if history.match_moved and (writer := writer_of(codec)):
             history.match_moved(new := WrittenPart(document=parsed(writer.dump(value)), value=value))
             history.arrivals += [each for each in new.containers() if each.origin is None]

@@ -8,13 +8,14 @@ import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Literal, TypeAlias, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.core.language.arguments import DICT_TYPES, check_str
 from ringhold.core.language.documents.json_values import INFINITY, missing_values_in
 
 from ..._core.model_mismatch import ModelMismatch
+from ...operations import OnLoss
 from ..schema.loading import load_model, with_computed
 from ..schema.models import (
     ModelField,
@@ -42,9 +43,6 @@ from ..schema.objects import (
     members,
 )
 from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
-
-OnLoss: TypeAlias = Literal["refuse", "allow"]
-"""What a write does if it would lose a value, such as that of an excluded field."""
 
 UNTYPED = (Any, object, *DICT_TYPES, list, tuple, set, frozenset)
 

@@ -5,18 +5,18 @@ from typing import Final
 
 from aiohttp import web
 
-from ringhold.api.client._core.access import (
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.v1 import auth_pb2
+from ringhold.api.views.grants import parse_grants
+from ringhold.core.text.durations import parse_ttl
+from ringhold.core.wire.access import role_of
+from ringhold.core.wire.access_requests import (
     access_list_of,
     change_access_request,
     check_separators,
     new_token,
     token_operation,
 )
-from ringhold.api.errors import Reason, error_for
-from ringhold.api.proto.ringhold.v1 import auth_pb2
-from ringhold.api.views.grants import parse_grants
-from ringhold.core.text.durations import parse_ttl
-from ringhold.core.wire.access import role_of
 from ringhold.ring.access import (
     ADMIN_ROLE,
     TOKEN_ID_CHARACTERS,

@@ -9,8 +9,7 @@ from typing import Final
 import rich.text  # noqa: F401 - `notes` would import it at the first request, on the event loop
 from aiohttp import web
 
-from ringhold.api.client._core.wire import result_of
-from ringhold.api.client.results import ClusterStatus, Move, PlannedMove
+from ringhold.api.client.results import ClusterStatus, Move, PlannedMove, result_of
 from ringhold.api.errors import TRANSIENT_ERRORS, Reason, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, usage_pb2
 from ringhold.api.views.cluster import natural_order, notes, open_names, sorted_by_name, version_lines

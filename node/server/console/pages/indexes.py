@@ -6,14 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from ringhold.api.client._core.call_rules import check_no_wildcard
-from ringhold.api.client._core.declared_indexes import (
-    create_request,
-    declared_index_of,
-    empty_build_text,
-    outdated_text,
-)
-from ringhold.api.client._core.wire import query_request
+from ringhold.api.client.operations import index_request
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.views.errors import UsageError
@@ -23,6 +16,8 @@ from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
 from ringhold.core.language.indexes.index_fields import split_field_list
 from ringhold.core.language.indexes.index_values import IndexValue, UntypedText
 from ringhold.core.language.indexes.selections import require_select
+from ringhold.core.language.keys import check_no_wildcard
+from ringhold.core.wire.declared_indexes import create_request, declared_index_of, empty_build_text, outdated_text
 
 from ...rest.problems import malformed
 from ...rest.queries import check_index_names
@@ -77,7 +72,7 @@ def query_in_form(visit: Visit) -> kv_pb2.GetByIndexRequest:
         raise malformed("give the leading fields either in their boxes or as JSON")
     fields = (*leading, *boxes, *(() if equals is None else (equals,)))
     hash_tag = visit.key("hash_tag") or None
-    query = query_request(visit.text("index"), fields or None, prefix, start, end, where, hash_tag)
+    query = index_request(visit.text("index"), fields or None, prefix, start, end, where, hash_tag)
     query.limit, query.with_records, query.descending = ROWS_MAX, True, bool(visit.text("descending"))
     query.page_token = parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN)
     if visit.text("explain"):

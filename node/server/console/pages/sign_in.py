@@ -5,8 +5,8 @@ from typing import Final
 
 from aiohttp import web
 
-from ringhold.api.client._core.access import change_access_request, check_token
 from ringhold.api.errors import AccessDenied, Reason, RingholdError
+from ringhold.core.wire.access_requests import change_access_request, check_token
 from ringhold.node.base.runtime.clock import wall_clock_ms
 from ringhold.ring.access import EndSession
 

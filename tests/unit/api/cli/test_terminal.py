@@ -11,8 +11,7 @@ from support.fake_server import fake_cluster
 from support.terminal import on_terminal
 
 from ringhold import Client
-from ringhold.api.client._core.wire import result_of
-from ringhold.api.client.results import ClusterActivity
+from ringhold.api.client.results import ClusterActivity, result_of
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityResponse
 from ringhold.api.views.activity import activity_view
 from ringhold.api.views.records import match_table, record_table, scan_table, value_on_screen

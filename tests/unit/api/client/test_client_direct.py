@@ -20,10 +20,10 @@ from ringhold.api.client._core.routing import KnownNode
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.probes import SocketProber
 from ringhold.api.client._transport.tls import make_context
+from ringhold.api.connecting.dialer import Dialer
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.core.wire import frames
-from ringhold.core.wire.dialer import Dialer
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
 from ringhold.ring.topology import FEATURE_LEVEL
 

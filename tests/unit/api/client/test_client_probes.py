@@ -22,8 +22,8 @@ from support.silent_ports import dropping_address, frozen_address
 from ringhold import Client, ClientConfig, Tls
 from ringhold.api.client._transport.probes import SocketProber
 from ringhold.api.client._transport.tls import ClientTls
+from ringhold.api.connecting.dialer import LOOKUPS_MAX, PENDING_LOOKUPS, Dialer
 from ringhold.core.wire.channels import open_channel
-from ringhold.core.wire.dialer import LOOKUPS_MAX, PENDING_LOOKUPS, Dialer
 
 IMPATIENT = ClientConfig(connect_timeout_s=0.05, attempt_timeout_s=0.05)
 PATIENT = ClientConfig(connect_timeout_s=600)

@@ -10,7 +10,7 @@ from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseRecei
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.pages import Pages
-from ringhold.api.client._core.wire import query_request
+from ringhold.api.client.operations import index_request
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -46,7 +46,7 @@ def test_the_first_stale_read_goes_to_the_first_healthy_replica() -> None:
 
 
 def stale_page(core: ClientCore):
-    return core.page(Pages(query=query_request("i", "x", None, None, None), page_size=1, consistency="stale"), None)
+    return core.page(Pages(query=index_request("i", "x", None, None, None), page_size=1, consistency="stale"), None)
 
 
 READS = {
@@ -94,7 +94,7 @@ def test_a_stale_answer_has_no_anchor() -> None:
 def test_the_staleness_of_a_query_is_that_of_its_oldest_page() -> None:
     """It is unknown if it is unknown for one page."""
     core = core_with_one_partition()
-    pages = Pages(query=query_request("i", "x", None, None, None), page_size=10, consistency="stale", with_records=True)
+    pages = Pages(query=index_request("i", "x", None, None, None), page_size=10, consistency="stale", with_records=True)
     ages = []
     for behind_ms in (3, 12, 5, None, 7):
         call = core.page(pages, None)

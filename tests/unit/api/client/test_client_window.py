@@ -25,7 +25,7 @@ from ringhold.api.client._blocking import flow as blocking
 from ringhold.api.client._core import calls, retry_budget, window
 from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.window import ClientWindows
-from ringhold.api.client._core.wire import query_request
+from ringhold.api.client.operations import index_request
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 
 CAPACITY = 100
@@ -33,7 +33,7 @@ REFUSAL_S = 0.2 / CAPACITY
 
 
 def page_of(core, timeout_s=None):
-    return core.page(Pages(query=query_request("n", None, None, None, None), page_size=20), timeout_s)
+    return core.page(Pages(query=index_request("n", None, None, None, None), page_size=20), timeout_s)
 
 
 def busy_nodes(**options):

@@ -6,7 +6,7 @@ import pytest
 from rich.console import Console
 
 from ringhold.api.client import ClusterStatus
-from ringhold.api.client._core.wire import result_of
+from ringhold.api.client.results import result_of
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ReplicaCopy, StatusResponse
 from ringhold.api.views.cluster import status_view

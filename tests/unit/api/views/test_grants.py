@@ -3,9 +3,9 @@
 import pytest
 
 from ringhold import Grant, InvalidRequest, Right, Role
-from ringhold.api.client._core.access import change_access_request, check_separators
 from ringhold.api.views.errors import UsageError
 from ringhold.api.views.grants import parse_grants
+from ringhold.core.wire.access_requests import change_access_request, check_separators
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,7 @@ from support.memory_engine import MemoryEngine
 from support.small_cluster import NOT_SENT, PARTITIONS, SmallCluster, SmallNode, small_cluster
 from support.virtual_time import eventually, virtual_time
 
-from ringhold.api.client._core.wire import result_of
-from ringhold.api.client.results import ClusterStatus, UnhealthyReplica, UnreachableNode
+from ringhold.api.client.results import ClusterStatus, UnhealthyReplica, UnreachableNode, result_of
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply, ScrubState
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import kv_pb2

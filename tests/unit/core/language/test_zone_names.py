@@ -7,7 +7,6 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ringhold.api.client._core.declared_indexes import declared_index_of, outdated_text
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.core.language.aggregates.aggregations import Field
@@ -15,6 +14,7 @@ from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.indexes import time_zones, zone_histories
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.time_zones import TimeZone, abbreviated
+from ringhold.core.wire.declared_indexes import declared_index_of, outdated_text
 from ringhold.node.control.indexes.requested import asks_for, asks_for_successor
 from ringhold.node.state.statemachine.catalog import definition_of, entry_of
 

@@ -11,7 +11,7 @@ from support.fake_server import fake_cluster
 from support.ports import free_ports
 
 from ringhold import Client
-from ringhold.core.local.directories import has_data
+from ringhold.api.connecting.directories import has_data
 from ringhold.node.cli.commands.dev import data_directory
 from ringhold.node.state.datadir.directory import DataDirectory
 from ringhold.node.state.datadir.mix_ups import refusal_for_serve

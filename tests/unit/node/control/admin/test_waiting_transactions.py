@@ -9,7 +9,7 @@ from support.stopped_nodes import known_topology
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.client import ClusterStatus
-from ringhold.api.client._core.wire import result_of
+from ringhold.api.client.results import result_of
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ringhold.api.proto.ringhold.v1 import cluster_pb2

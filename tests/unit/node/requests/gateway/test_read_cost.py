@@ -7,7 +7,7 @@ from support.small_cluster import PARTITIONS, REQUEST_LOST, small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf
-from ringhold.api.client._core.wire import query_request
+from ringhold.api.client.operations import index_request
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -112,7 +112,7 @@ async def test_a_page_ends_when_it_has_tested_too_many_bytes(rows_read, monkeypa
         monkeypatch.setattr(module, "TESTED_BYTES_PER_PAGE_MAX", len(VALUE))
     async with small_cluster("a", "b") as cluster:
         await cluster.store(*(set_request(str(n), VALUE, {"n": n, "rest": n % 100}) for n in range(250)))
-        request, found = query_request("n", None, None, None, None, {"rest": 7}), []
+        request, found = index_request("n", None, None, None, None, {"rest": 7}), []
         request.MergeFrom(kv_pb2.GetByIndexRequest(**options))
         while True:
             rows_read.clear()
@@ -132,7 +132,7 @@ async def test_the_ranges_of_a_page_share_the_tested_bytes(rows_read, monkeypatc
     monkeypatch.setattr(queries, "TESTED_BYTES_PER_PAGE_MAX", 3 * len(VALUE))
     async with small_cluster("a") as cluster:
         await cluster.store(*(set_request(str(n), VALUE, {"n": n, "rest": n % 4}) for n in range(20)))
-        request, found = query_request("n", AnyOf(*range(20)), None, None, None, {"rest": 3}), []
+        request, found = index_request("n", AnyOf(*range(20)), None, None, None, {"rest": 3}), []
         request.descending = descending
         while True:
             rows_read.clear()

@@ -10,8 +10,7 @@ from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import Between, InvalidRequest, StartsWith
-from ringhold.api.client._core.wire import query_request
-from ringhold.api.client.operations import Where
+from ringhold.api.client.operations import Where, index_request
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.state.reading import pair_counts
@@ -49,7 +48,7 @@ async def test_all_conditions_must_hold(where: Where, selects: Callable[[int], b
     """Pages are complete and in order, and the count agrees."""
     async with small_cluster(limits=Limits(page_counted_max=25)) as cluster:
         await fill(cluster)
-        method, request = cluster.nodes["a"].gateway.get_by_index, query_request("n", None, None, None, None, where)
+        method, request = cluster.nodes["a"].gateway.get_by_index, index_request("n", None, None, None, None, where)
         request.limit, expected = 7, list(filter(selects, NUMBERS))
         pages = await all_pages(cluster, method, request)
         assert [int(match.key) for page in pages for match in page.matches] == expected
@@ -65,7 +64,7 @@ async def test_the_work_for_a_page_is_limited() -> None:
         await fill(cluster)
         method, request = (
             cluster.nodes["a"].gateway.get_by_index,
-            query_request("n", None, None, None, None, {"text": "299"}),
+            index_request("n", None, None, None, None, {"text": "299"}),
         )
         pages = await all_pages(cluster, method, request)
         assert len(pages) > 1
@@ -77,7 +76,7 @@ async def test_the_work_for_a_page_is_limited() -> None:
         with pytest.raises(InvalidRequest, match="another query"):
             await method(request, cluster.deadline)
         with pytest.raises(InvalidRequest, match="at most 8 further conditions"):
-            await method(query_request("n", 1, None, None, None, dict.fromkeys("abcdefghi", 1)), cluster.deadline)
+            await method(index_request("n", 1, None, None, None, dict.fromkeys("abcdefghi", 1)), cluster.deadline)
 
 
 @pytest.mark.parametrize(("counted_max", "names_max"), [(50_000, 1_000), (70, 1_000), (50_000, 2)])

@@ -13,7 +13,8 @@ from ringhold.api.client._core import calls, page_calls
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.pages import Pages
-from ringhold.api.client._core.wire import query_request, scan_request
+from ringhold.api.client._core.wire import scan_request
+from ringhold.api.client.operations import index_request
 from ringhold.api.errors import InvalidRequest, RingholdError, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
@@ -26,8 +27,8 @@ KEYS = [b"key:%03d" % number for number in range(90)]
 READER = Permissions("reader", {Right.READ: (b"",)})
 
 QUERIES = {
-    "records": lambda **flags: Pages(query=query_request("n", None, None, None, None), with_records=True, **flags),
-    "where": lambda **flags: Pages(query=query_request("n", None, None, 1, None, {"odd": 1}), **flags),
+    "records": lambda **flags: Pages(query=index_request("n", None, None, None, None), with_records=True, **flags),
+    "where": lambda **flags: Pages(query=index_request("n", None, None, 1, None, {"odd": 1}), **flags),
     "scan": lambda **flags: Pages(query=scan_request("key:0", None, None), **flags),
     "keys": lambda **flags: Pages(query=scan_request(None, "key:01", None), keys_only=True, **flags),
 }
@@ -123,7 +124,7 @@ async def test_a_gateway_continues_a_count_that_the_leaders_have_begun(counted_m
     """Wherever their shares end."""
     async with small_cluster(limits=Limits(page_counted_max=counted_max)) as cluster:
         client = await filled_client(cluster)
-        for request in (query_request("n", None, None, None, None), scan_request(None, None, None)):
+        for request in (index_request("n", None, None, None, None), scan_request(None, None, None)):
             request.count_only, total = True, 0
             client.shares.clear()
             while True:
@@ -263,7 +264,7 @@ async def test_a_hash_tag_goes_straight_to_its_leader():
         await cluster.store(*(set_request(key, "", {"i": 1}) for key in keys))
         cluster.requests.clear()
         for number, key in enumerate(keys):
-            query = Pages(query=query_request("i", 1, None, None, None, None, str(number)), page_size=200)
+            query = Pages(query=index_request("i", 1, None, None, None, None, str(number)), page_size=200)
             scan = Pages(query=scan_request(key[:3], None, None), page_size=200)
             assert [each.key for pages in (query, scan) for each in await client.page(pages)] == [key, key]
             count = kv_pb2.ScanRequest(prefix=key[:3], count_only=True)

@@ -10,8 +10,7 @@ from support.scrapes import scrape
 from support.simulated_cluster import DEADLINE_S, SimulatedCluster, cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.client._core.wire import result_of
-from ringhold.api.client.results import ClusterStatus
+from ringhold.api.client.results import ClusterStatus, result_of
 from ringhold.api.errors import Overloaded, error_for
 from ringhold.api.views.cluster import notes
 from ringhold.node.base.runtime.clock import LoopClock

@@ -3,7 +3,7 @@
 Each client has a `DirectoryLease`. All leases of a process on one path share an `OpenDirectory`, whose file lock keeps
 the node running. A lease reaches the current node through a `NodeHandle`, and renews that when the node has ended.
 `_DetachAtExit` releases what is left when the interpreter ends. The *gate* is the lock file that serializes starting
-and stopping the node (locks.py). See docs/guide/local.md.
+and stopping the node (core/local/locks.py). See docs/guide/local.md.
 """
 
 import _thread
@@ -20,12 +20,11 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
-from ...api.errors import Reason, Unavailable
-from ..host.durability import make_directory
-from ..host.interpreter import node_environment, python_executable
-from ..host.system import now_s
-from .layouts import IDENTITY_FILE, belongs_to_dev, dev_command
-from .locks import (
+from ...core.host.durability import make_directory
+from ...core.host.interpreter import node_environment, python_executable
+from ...core.host.system import now_s
+from ...core.local.layouts import IDENTITY_FILE, belongs_to_dev, dev_command
+from ...core.local.locks import (
     CLIENTS_FILE,
     GATE_FILE,
     LOG_FILE,
@@ -44,6 +43,7 @@ from .locks import (
     wait_for_unused_node,
     wrong_owner,
 )
+from ..errors import Reason, Unavailable
 from .suggestions import with_directory
 
 DATA_LOCK_FILE = "node.lock"

@@ -6,8 +6,8 @@ node, so it retries until its deadline, and then has only gRPC's description of 
 
 import re
 
-from ...api.errors import Reason, RingholdError, error_for
-from .wording import worded
+from ...core.text.wording import worded
+from ..errors import Reason, RingholdError, error_for
 
 CANNOT_CONNECT = "can't connect to the cluster"
 

@@ -1,13 +1,15 @@
 """The requests and results of declared indexes. An index's *rules* are the version of how it derives entries."""
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
-from typing import Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
-from ringhold.core.language.arguments import Text, check_bool, to_bytes, wrong_type
-from ringhold.core.language.indexes.index_definitions import (
+from ...api.errors import ChangeRefused, Conflict, InvalidRequest, Reason, Unsupported, format_key
+from ...api.proto.ringhold.v1 import indexes_pb2
+from ..language.arguments import Text, check_bool, to_bytes, wrong_type
+from ..language.indexes.index_definitions import (
     DEFINITIONS_MAX,
     FIRST_RULES,
     POSITION_RULES,
@@ -17,12 +19,7 @@ from ringhold.core.language.indexes.index_definitions import (
     why_outdated,
     with_resolved_zone,
 )
-from ringhold.core.language.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
-
-from ...errors import ChangeRefused, Conflict, InvalidRequest, Reason, Unsupported, format_key
-from ...proto.ringhold.v1 import indexes_pb2
-from ..operations import Filter
-from .call_rules import check_index_fields
+from ..language.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
 
 
 class DeclaredIndexState(StrEnum):
@@ -82,33 +79,6 @@ class DeclaredIndex:
 
 IndexListing: TypeAlias = dict[str, DeclaredIndex]
 """The declared indexes by name."""
-
-COVERED_MAX = 4_096
-"""How many results of `QueryPages.read_by` a client remembers. One that it has forgotten costs another listing."""
-
-
-@dataclass(slots=True)
-class RecentIndexes:
-    """The indexes that a client has last seen, and when it is to look again."""
-
-    indexes: tuple[DeclaredIndex, ...] = ()
-    due_at_s: float = float("-inf")
-    _covered: set[Hashable] = field(default_factory=set)
-
-    def covers(self, read_by: Hashable) -> bool:
-        """Whether the listing is known to be newer than the index of a page (`QueryPages.read_by`). A scan has none."""
-        return read_by == 0 or read_by in self._covered or any(each.id == read_by for each in self.indexes)
-
-    def note_covered(self, read_by: Hashable) -> None:
-        """Call this once the indexes have been listed after the page."""
-        if len(self._covered) >= COVERED_MAX:
-            self._covered.clear()
-        self._covered.add(read_by)
-
-    def forget(self) -> None:
-        """Makes the next query look again, after this client has changed an index."""
-        self.indexes, self.due_at_s = (), float("-inf")
-        self._covered.clear()
 
 
 def listing_of(response: indexes_pb2.ListDefinitionsResponse) -> IndexListing:
@@ -195,7 +165,7 @@ def create_request(
     fields: Iterable[str],
     unique: bool = False,
     rules: int | None = None,
-    filter: Filter | None = None,
+    filter: Mapping[str, Any] | str | None = None,
 ) -> indexes_pb2.CreateIndexRequest:
     unique = check_bool("unique", unique)
     if rules is not None and type(rules) is not int:
@@ -216,14 +186,11 @@ def create_request(
     return indexes_pb2.CreateIndexRequest(partial_definition=definition, rules_max=SIGNED_RULES)
 
 
-def canonical_filter(given: Filter | None) -> str | None:
+def canonical_filter(given: Mapping[str, Any] | str | None) -> str | None:
     """The canonical JSON of a filter, or None if it selects all. Raises TypeError and InvalidRequest, also for ""."""
     if given is None:
         return None
-    from ringhold.core.language.filters.parsing import (  # an application without filters starts faster
-        filter_text,
-        parse_filter,
-    )
+    from ..language.filters.parsing import filter_text, parse_filter
 
     parsed = parse_filter(filter_text(given))
     return None if parsed.is_empty else parsed.text
@@ -241,7 +208,11 @@ def field_texts(fields: Iterable[str]) -> list[str]:
 
 
 def rebuild_request(
-    name: str, prefix: Text | None, fields: Iterable[str] | None, unique: bool | None, filter: Filter | None = None
+    name: str,
+    prefix: Text | None,
+    fields: Iterable[str] | None,
+    unique: bool | None,
+    filter: Mapping[str, Any] | str | None = None,
 ) -> indexes_pb2.RebuildIndexRequest:
     """Builds the request of a rebuild. None keeps that part of the definition. Raises InvalidRequest and TypeError."""
     request = indexes_pb2.RebuildIndexRequest(name=checked_name(name))
@@ -343,3 +314,24 @@ def uncounted(index: DeclaredIndex) -> str:
     if not index.silent_partitions:
         return ""
     return f" (not counting {index.silent_partitions} of the partitions, which did not answer)"
+
+
+def check_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
+    """Refuses index fields whose directions or order would be lost."""
+    if isinstance(fields, Mapping) and any(direction != 1 for direction in fields.values()):
+        raise TypeError('index fields take no directions in a dict: pass a list like ["team", "-points"]')
+    if isinstance(fields, set | frozenset) and len(texts) > 1:
+        raise TypeError("a set of index fields has a different order in each process: pass a list")
+
+
+def missing_index(name: str, declared: Iterable[str], remedy: str) -> InvalidRequest:
+    """The error for a name that is not declared and has no entries.
+
+    >>> missing_index("by_mial", ["by_mail"], "Pass missing_ok=True").message
+    "index 'by_mial' is not declared and has no entries; did you mean 'by_mail'? Pass missing_ok=True"
+    """
+    from difflib import get_close_matches  # imported late, for a faster start
+
+    hint = "".join(f"; did you mean {each!r}?" for each in get_close_matches(name, list(declared), n=1)) or "."
+    message = f"index {name!r} is not declared and has no entries{hint} {remedy}"
+    return InvalidRequest(Reason.INDEX_NOT_FOUND, message, {"index": name})

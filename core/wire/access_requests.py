@@ -4,10 +4,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
-from ringhold.core.host.real_time import real_time_s
-from ringhold.core.language.arguments import check_seconds, check_str, wrong_type
-from ringhold.core.wire.access import carried_operations_of, grants_of, message_of, role_of
-from ringhold.ring.access import (
+from ...api.errors import InvalidRequest, Reason, format_key
+from ...api.proto.ringhold.v1 import auth_pb2
+from ...ring.access import (
     HASH_BYTES,
     KEY_PERMISSIONS,
     AccessOperation,
@@ -18,10 +17,10 @@ from ringhold.ring.access import (
     Token,
     User,
 )
-
-from ...errors import InvalidRequest, Reason, format_key
-from ...proto.ringhold.v1 import auth_pb2
-from .call_rules import ends_in_word
+from ..host.real_time import real_time_s
+from ..language.arguments import check_seconds, check_str, wrong_type
+from ..language.keys import ends_in_word
+from .access import carried_operations_of, grants_of, message_of, role_of
 
 TOKEN_BYTES = 32
 TOKEN_PREFIX = "rh_"  # noqa: S105 - by which tools that search for leaked secrets recognise a token

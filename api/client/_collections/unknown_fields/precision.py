@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
-from ..subclasses import Exact
+from ringhold.core.language.subclasses import Exact
 
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
 _NANOSECONDS = re.compile(r"(?<=\.[0-9]{6})[0-9]+")

@@ -1,4 +1,4 @@
-"""Checks a request to open a local directory. Unlike the rest of the package, this module also loads on Windows."""
+"""Checks a request to open a local directory. Unlike directories.py, this module also loads on Windows."""
 
 import os
 import re
@@ -6,11 +6,11 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ...api.errors import InvalidRequest, Reason
-from ..host.installation import has_nodes
-from ..host.interpreter import NEEDS_POSIX
-from ..host.system import IS_POSIX
-from ..language.arguments import Duration, check_seconds
+from ...core.host.installation import has_nodes
+from ...core.host.interpreter import NEEDS_POSIX
+from ...core.host.system import IS_POSIX
+from ...core.language.arguments import Duration, check_seconds
+from ..errors import InvalidRequest, Reason
 
 if TYPE_CHECKING:
     from .directories import DirectoryLease
@@ -38,8 +38,8 @@ def lease_directory(
         raise InvalidRequest(
             Reason.ARGUMENT_INVALID, f"keep_alive is {keep_alive_s} s, it must be finite and at least 0"
         )
+    from ...core.local.locks import DirectoryError
     from .directories import DirectoryLease, directory_at, has_data
-    from .locks import DirectoryError
 
     path = Path(given).expanduser().resolve()
     if MEMORY_NAME.fullmatch(os.fspath(given)) and not os.path.exists(path):

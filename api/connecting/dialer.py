@@ -24,10 +24,10 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, NamedTuple, TypeVar
 
-from ...api.limits import KIB
-from ..host.forks import FORKS
-from ..host.system import WAIT_S_MAX, now_s
-from ..text.addresses import is_ip
+from ...core.host.forks import FORKS
+from ...core.host.system import WAIT_S_MAX, now_s
+from ...core.text.addresses import is_ip
+from ..limits import KIB
 
 Result = TypeVar("Result")
 
