@@ -1,8 +1,16 @@
 """Gives all groups of a recovered cluster the last mode that any survivor knows, so that a standby stays one.
 
-The *mode* says whether a cluster is writable, frozen or a standby, and its `step` orders the changes. A group may have
-missed a change, or restart empty. A mode's `position` is kept by the system group, and its short form,
-`brief_position`, by every partition. See docs/internals/backup.md.
+The *mode* says whether a cluster is writable, frozen or a standby. Each change has the next serial number, its `step`.
+The system group commits a change first, and then each partition logs it. So when a quorum is lost, some groups may not
+have the last change yet, and those that restart empty have none. Recovery has three stages:
+
+1. Each surviving replica reports the mode at the end of its log (`last_mode`).
+2. The plan takes the newest of them, and gives it a step that was never used (`plan_mode`).
+3. Each replica stores that mode (`set_mode`).
+
+A standby's mode also has its *position*: the source that it follows, and how far it has come. The system group keeps
+the whole position. Each partition keeps a brief one, which remains if the system group is lost. See
+docs/internals/backup.md.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,7 +28,9 @@ from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ModeReport
 
 STEP_INCREASE = 2**32
-"""Added to the step, so that no unapplied command has the next one, and no lost node gave it to a ticket or batch."""
+"""Lost nodes may have reached later steps than any survivor knows, and those steps are still named in freeze tickets
+and in a standby's batches of writes. A log may also hold an unapplied command for the next step. None of these may
+count for the recovered mode, so its step jumps far beyond all that can have been used."""
 
 
 def last_mode(engine: Engine, group: int, state: GroupState) -> ModeReport:
@@ -29,7 +39,7 @@ def last_mode(engine: Engine, group: int, state: GroupState) -> ModeReport:
     change = commit_mode if group == SYSTEM_GROUP else adopt_mode
     for logged in _logged_modes(engine, group, state.applied_index + 1):
         change(replayed, logged)
-    # The node may not have run since another recovery.
+    # If the node has not run since an earlier recovery, the mode of that one is still waiting to be adopted.
     mode = max([replayed.mode, *(each.mode for each in state.recovered_modes)], key=lambda each: each.step)
     report = ModeReport(mode.kind, mode.step, mode.cluster_id, mode.stops_expiry)
     if group == SYSTEM_GROUP:
@@ -51,10 +61,16 @@ def _logged_modes(engine: Engine, group: int, first: int) -> Iterator[GroupMode]
 
 
 def plan_mode(groups: Sequence[GroupPlan], cluster_id: str) -> ModeReport | None:
-    """The mode for all groups; None if it never changed. Any replica can tell, as it logs only committed modes."""
+    """The mode that all groups get. None if the cluster has never changed its mode.
+
+    A partition logs a mode only after the system group has committed it. So the newest mode of any replica has really
+    been the cluster's, even if that replica is behind or its entry was never committed in its own group.
+    """
 
     def recency(mode: ModeReport) -> tuple[bool, int]:
-        return bool(mode.step) and mode.cluster_id in ("", cluster_id), mode.step  # modes of this cluster rank higher
+        # An earlier recovery has changed the cluster's ID, and a partition may still have a mode of the former one.
+        # Its step can't be compared with this cluster's, so it ranks lower. The system group's modes have no ID.
+        return bool(mode.step) and mode.cluster_id in ("", cluster_id), mode.step
 
     def newest_in(some: Sequence[GroupPlan]) -> ModeReport:
         return max((each.mode for group in some for each in group.replicas.values()), key=recency, default=ModeReport())
@@ -72,16 +88,22 @@ def plan_mode(groups: Sequence[GroupPlan], cluster_id: str) -> ModeReport | None
 
 
 def set_mode(state: GroupState, group: GroupPlan, plan: RecoveryPlan) -> None:
-    """Change the state of a replica, so that all replicas of its group still apply each entry in the same way."""
+    """Store the planned mode in the state of a replica.
+
+    The mode decides whether a partition applies a write or refuses it, and its replicas have applied different parts of
+    their log. If each adopted the mode at once, they would treat the remaining entries differently. So they only note
+    it, and adopt it before the first entry of a later term. A group that restarts empty has no such entries. In the
+    system group, the new step makes the changes of the mode that are still in the log fail.
+    """
     if plan.mode is None:
         return
     kind = GroupMode.Kind.Name(plan.mode.kind)
     mode = GroupMode(kind=kind, step=plan.mode.step, stops_expiry=plan.mode.stops_expiry)
     position, brief = bytes.fromhex(plan.mode.position), bytes.fromhex(plan.mode.brief_position)
     if group.group == SYSTEM_GROUP:
-        # Without a `point_ms`, a standby is DEGRADED until it has compared its records.
+        # A standby may have lost records. `point_ms` stays 0, so it is DEGRADED until it has compared them all.
         mode.position, mode.request_id = position or brief, bytes(REQUEST_BYTES)
-        is_from_partition = bool(plan.mode.cluster_id)
+        is_from_partition = bool(plan.mode.cluster_id)  # then the system group's own position may be outdated
         if mode.kind == GroupMode.KIND_STANDBY and is_from_partition:
             mode.brief_position = brief
         set_cluster_mode(state, mode)
@@ -91,7 +113,8 @@ def set_mode(state: GroupState, group: GroupPlan, plan: RecoveryPlan) -> None:
         adopt_mode(state, mode)
     else:
         last_term, _ = group.best_position
-        # The mode of an earlier recovery stays if another replica may have adopted it within the surviving log.
+        # An earlier recovery may have noted a mode too. If the surviving log goes on into a later term than that one's,
+        # another replica may have adopted it there, so this one must as well. Otherwise the new mode replaces it.
         del state.recovered_modes[sum(each.after_term < last_term for each in state.recovered_modes) :]
         state.recovered_modes.add(mode=mode, after_term=last_term)
 

@@ -7,14 +7,18 @@ A missing row has no bytes, and expiries count from the change.
 The history has exactly the last `state.history_changes` revisions. It is a part of the replicated state, written
 together with the rows and copied by snapshots, so every leader has the same one.
 
-Its *terms* are the cluster's settings for its time and its size. Replicas learn of a new topology at different times,
-so they never read the settings there: the leader logs them with LIMIT_HISTORY. A history without terms, as below
-feature level 9, has the defaults, and its changes have no time. From level 10 on, the leader logs FIT_HISTORY instead,
-which does the same, and also lets the history make room for a large entry.
+A group records its changes only while somebody may watch. Each watched group logs a command now and then, which makes
+the history *wanted* for a while. When that time is over, the history is *fading*: each entry evicts some changes, and
+once none is left, recording stops. The properties of `History` name these states.
 
-No entry deletes much more than it adds, however large the history is. A limit falls by one *step* with each
-LIMIT_HISTORY, and so do the rows of a history that was dropped. The leader proposes as many of these *sweeps* as
-that takes (replication/sweeps.py).
+Its *terms* are the cluster's settings for its time and its size. Replicas learn of a new topology at different times,
+so they never read the settings there: the leader logs them with LIMIT_HISTORY. From feature level 10 on, it logs
+FIT_HISTORY instead, which also lets the history make room for a large entry. Logs from before level 9 have KEEP_HISTORY
+or KEEP_ELASTIC_HISTORY. Their histories have no terms, so the defaults apply, and their changes have no time.
+
+No entry deletes much more than it adds, however large the history is. So a large history is deleted in *steps* of
+STEP_BYTES, both when its limit is lowered and after it was dropped. Each LIMIT_HISTORY takes one step, and the leader
+proposes as many of these *sweeps* as are needed (replication/sweeps.py).
 """
 
 from collections.abc import Iterator, Sequence
@@ -172,11 +176,43 @@ def size_of(change: bytes) -> int:
 
 
 class History:
+    """The history of one group. Its whole state is in the fields `history_…` of the group's `state`."""
+
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
         self._state = state
         self._known_time = 0, b""
         """A revision, and a stored time since which all later changes were made. It saves `since_ms` a read."""
+
+    @property
+    def is_recording(self) -> bool:
+        """Whether changes are added. That goes on after the history is no longer wanted, until it is empty."""
+        return self._state.history_until_ms != 0
+
+    @property
+    def has_terms(self) -> bool:
+        """Whether it has adopted the settings of a topology, and so records the time of each change."""
+        return self._state.history_epoch != 0
+
+    @property
+    def is_elastic(self) -> bool:
+        """Whether it may exceed its limit for a while after a large deletion. See EXCESS_BYTES_MAX."""
+        return self._state.history_excess_until_ms != 0
+
+    @property
+    def has_dropped_rows(self) -> bool:
+        """Whether rows that `drop` has set aside are still on the disk."""
+        return self._state.history_dropped_changes != 0
+
+    @property
+    def is_fading(self) -> bool:
+        """Whether each entry evicts changes because nobody watches. A limit above the default is lowered first."""
+        state = self._state
+        return not self.is_wanted(state.log_time_ms) and state.history_bytes_max <= HISTORY_BYTES_MAX
+
+    def is_wanted(self, log_time_ms: int) -> bool:
+        """Whether the last command for a watcher still keeps it at this time."""
+        return log_time_ms < self._state.history_until_ms
 
     @property
     def compacted(self) -> int:
@@ -193,7 +229,11 @@ class History:
         return (self._state.history_bytes_max or HISTORY_BYTES_MAX) + self._excess_bytes(log_time_ms)
 
     def must_shrink(self, log_time_ms: int) -> bool:
-        """Whether it has been too large for a while. Its excess runs out with time, but only an entry evicts."""
+        """Whether it has been too large for SHRINK_AFTER_MS.
+
+        The allowed excess shrinks as time passes, but changes are evicted only when an entry is applied. So in an idle
+        group, the leader must log one.
+        """
         return self._state.history_bytes > self.bytes_max(log_time_ms - SHRINK_AFTER_MS)
 
     def since_ms(self, engine: Reader) -> int | None:
@@ -202,7 +242,7 @@ class History:
         No checksum is verified, so damage gives a wrong time, and no error.
         """
         state, compacted = self._state, self.compacted
-        if not state.history_epoch:
+        if not self.has_terms:
             return None
         if compacted <= state.history_since_revision:
             return state.history_since_ms
@@ -214,56 +254,57 @@ class History:
         return min(int.from_bytes(self._known_time[1], "big"), state.log_time_ms)
 
     def needs_sweep(self, terms: Terms, log_time_ms: int) -> bool:
-        """Whether a LIMIT_HISTORY that is not for a watcher would change anything but the epoch."""
+        """Whether the leader should log these terms although no watcher asks for it.
+
+        It should if there are rows to delete, or if the history lacks what the terms say. A new epoch alone is no
+        reason, because most changes of the topology don't concern the history.
+        """
         state = self._state
-        if state.history_dropped_changes:
+        if self.has_dropped_rows:
             return True
-        if not state.history_until_ms or terms.epoch < state.history_epoch:
+        if not self.is_recording or terms.epoch < state.history_epoch:
             return False
         if self.must_shrink(log_time_ms) or (terms.fits_entries and not state.history_fits_entries):
             return True
         return (state.history_kept_ms, state.history_bytes_max) != (terms.kept_ms, self._target(terms, log_time_ms))
 
     def is_raised_by(self, terms: Terms) -> bool:
-        """Whether these terms are new to it, and have more time or more room."""
+        """Whether these terms are newer than its own, and give it more time or more room."""
         state = self._state
         is_more = terms.kept_ms > state.history_kept_ms or terms.bytes_max > state.history_bytes_max
-        return bool(state.history_until_ms) and terms.epoch > state.history_epoch and is_more
+        return self.is_recording and terms.epoch > state.history_epoch and is_more
 
     def _target(self, terms: Terms, log_time_ms: int) -> int:
         """The limit that the steps lead to. An unwanted history returns to the default size even if nobody writes."""
-        is_wanted = log_time_ms < self._state.history_until_ms
-        return terms.bytes_max if is_wanted else min(terms.bytes_max, HISTORY_BYTES_MAX)
+        return terms.bytes_max if self.is_wanted(log_time_ms) else min(terms.bytes_max, HISTORY_BYTES_MAX)
 
     def keep(self, kind: int, operand: bytes, staged: StagedBatch) -> None:
-        """Apply an operation of KEEPING_HISTORY. A history stays elastic for as long as it is recorded.
-
-        Raises Damaged.
-        """
+        """Apply an operation of KEEPING_HISTORY. Only one for a watcher starts the recording. Raises Damaged."""
         state = self._state
         if kind in (LIMIT_HISTORY, FIT_HISTORY):
             is_watched, *terms = HISTORY_TERMS.unpack(operand)
             self._delete_dropped(staged)
-            if not is_watched and not state.history_until_ms:
+            if not is_watched and not self.is_recording:
                 return
             self._adopt(Terms(*terms), is_watched=is_watched)
             state.history_fits_entries |= kind == FIT_HISTORY
         else:
             state.history_until_ms = state.log_time_ms + self.kept_ms
-        if kind != KEEP_HISTORY:
-            # The excess is stored as the log time at which it will have shrunk to nothing. 0 means not elastic.
-            state.history_excess_until_ms = max(1, state.history_excess_until_ms)
+        if kind != KEEP_HISTORY and not self.is_elastic:
+            # The excess is stored as the log time at which it will have shrunk to nothing, so 1 allows none yet.
+            state.history_excess_until_ms = 1
 
     def _adopt(self, terms: Terms, *, is_watched: bool) -> None:
+        """Take over the time of the terms, and move the limit towards theirs: up at once, or down by one step."""
         state = self._state
         limit = state.history_bytes_max or HISTORY_BYTES_MAX
         if terms.epoch < state.history_epoch:  # a leader with an outdated topology must not shorten the history
             terms = Terms(state.history_epoch, state.history_kept_ms, limit)
-        if not state.history_epoch:
+        if not self.has_terms:
             state.history_since_revision, state.history_since_ms = state.revision, state.log_time_ms
-        if not state.history_until_ms:
+        if not self.is_recording:
             state.history_end = GroupState.HISTORY_END_TIME
-        # A new time counts from the last watcher too, so raising it helps a consumer that is away already.
+        # The new time counts from the last command for a watcher, so raising it also helps one that is already away.
         renewed_ms = state.log_time_ms if is_watched else state.history_until_ms - self.kept_ms
         state.history_until_ms = max(1, renewed_ms + terms.kept_ms)
         state.history_epoch, state.history_kept_ms = terms.epoch, terms.kept_ms
@@ -280,7 +321,7 @@ class History:
                 kind = StoredChangeKind.EXPIRE
             old = with_expiry(old, max(0, expiries.old_ms - state.log_time_ms))
             new = with_expiry(new, max(0, expiries.new_ms - state.log_time_ms))
-        if state.history_epoch:
+        if state.history_epoch:  # `has_terms`, without the cost of a call for each write
             head = _TIMED_HEAD.pack(TIMED + kind, len(key), len(new), state.log_time_ms)
         else:
             head = _CHANGE_HEAD.pack(kind, len(key), len(new))
@@ -291,7 +332,7 @@ class History:
         state.history_bytes += (size := size_of(change))
         if state.history_fits_entries:
             state.history_entry_bytes += size
-        if state.history_excess_until_ms and len(old) > len(new):
+        if state.history_excess_until_ms and len(old) > len(new):  # `is_elastic`
             self._raise_excess(self._excess_bytes(state.log_time_ms) + len(old) - len(new))
 
     def _excess_bytes(self, log_time_ms: int) -> int:
@@ -314,15 +355,14 @@ class History:
         if state.history_entry_bytes > LARGE_ENTRY_BYTES:
             self._raise_excess(state.history_entry_bytes)
         state.history_entry_bytes = 0
-        is_wanted = state.log_time_ms < state.history_until_ms
-        is_fading = not is_wanted and state.history_bytes_max <= HISTORY_BYTES_MAX  # a larger one takes steps first
-        changes_max = max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY) if is_fading else state.history_changes
+        is_wanted = self.is_wanted(state.log_time_ms)
+        changes_max = max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY) if self.is_fading else state.history_changes
         bytes_max = self.bytes_max(state.log_time_ms)
         while state.history_bytes > bytes_max or state.history_changes > changes_max:
             if staged.must_pause:
                 return False
             self._delete_oldest(staged)
-            if state.history_epoch:
+            if self.has_terms:
                 state.history_end = GroupState.HISTORY_END_SIZE if is_wanted else GroupState.HISTORY_END_TIME
         if not is_wanted and not state.history_changes:
             self._stop()
@@ -338,13 +378,13 @@ class History:
     def drop(self, staged: StagedBatch) -> bool:
         """Forget all changes so far, within one entry. Returns False after a pause, as `evict`. Raises Damaged.
 
-        A history with terms may be too large to delete while writes wait. Its rows are only set aside, and are on the
-        disk until `state.history_dropped_changes` is 0. The state holds one such range, so if an earlier one is left
-        and does not adjoin, the newer changes are deleted at once.
+        A history with terms may be too large to delete while writes wait. So its rows are only set aside, and later
+        steps delete them. The state can name only one range of such rows. If an earlier range is still there and the
+        new one does not continue it, the new changes are deleted at once instead.
         """
         state = self._state
-        may_set_aside = not state.history_dropped_changes or state.history_dropped_until == self.compacted
-        if state.history_epoch and state.history_changes and may_set_aside:
+        may_set_aside = not self.has_dropped_rows or state.history_dropped_until == self.compacted
+        if self.has_terms and state.history_changes and may_set_aside:
             state.history_dropped_changes += state.history_changes
             state.history_dropped_bytes += state.history_bytes
             state.history_dropped_until = state.revision
@@ -354,7 +394,7 @@ class History:
                 return False
             self._delete_oldest(staged)
             staged.cost.work += DELETION_WORK
-        if state.history_epoch:
+        if self.has_terms:
             state.history_end = GroupState.HISTORY_END_DROP
             state.history_since_revision, state.history_since_ms = state.revision, state.log_time_ms
         return True
@@ -362,29 +402,29 @@ class History:
     def holds_changes_until(self, revision: int) -> bool:
         """Whether a change up to this revision may be stored, also as a row that `drop` has set aside."""
         state = self._state
-        return state.history_dropped_changes > 0 or (state.history_changes > 0 and self.compacted < revision)
+        return self.has_dropped_rows or (state.history_changes > 0 and self.compacted < revision)
 
     def forget_step(self, revision: int, staged: StagedBatch) -> None:
         """Delete one step of the changes up to a revision, for a purge. Watchers keep later ones. Raises Damaged."""
         state = self._state
-        if state.history_dropped_changes:
+        if self.has_dropped_rows:
             self._delete_dropped(staged)
             return
         left_bytes = state.history_bytes - STEP_BYTES
         while self.holds_changes_until(revision) and state.history_bytes > left_bytes:
             self._delete_oldest(staged)
-            if state.history_epoch:
+            if self.has_terms:
                 state.history_end = GroupState.HISTORY_END_DROP
 
     def _delete_dropped(self, staged: StagedBatch) -> None:
         """Delete one step of the rows that `drop` has set aside. Raises Damaged."""
         state = self._state
         left_bytes = state.history_dropped_bytes - STEP_BYTES
-        while state.history_dropped_changes and state.history_dropped_bytes > left_bytes:
+        while self.has_dropped_rows and state.history_dropped_bytes > left_bytes:
             oldest = state.history_dropped_until - state.history_dropped_changes + 1
             state.history_dropped_bytes -= self._delete(oldest, state.history_dropped_bytes, staged)
             state.history_dropped_changes -= 1
-        if not state.history_dropped_changes:
+        if not self.has_dropped_rows:
             state.history_dropped_until = 0
 
     def _delete_oldest(self, staged: StagedBatch) -> None:

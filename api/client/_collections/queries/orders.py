@@ -1,4 +1,13 @@
-"""Translates the order of a collection's query. The nodes sort stored values, so those must keep the objects' order."""
+"""Translates the `order_by` of a model's query, and checks the order of its results.
+
+The application expects the order that Python gives the loaded objects, but the nodes see only stored JSON. So each
+field gets its stored name, and a conversion if its text has another order than its value: a Decimal `price` becomes
+`+price:number`. A field that no conversion puts in order is refused.
+
+The nodes either read an index that has the order, or sort the matches. A sort must also be told the defaults and former
+names of a field, which an index has in its definition (`sort_field`). A record that another program wrote can still
+load with a value that the nodes don't see, so the client compares each result with the one before (`check_next`).
+"""
 
 import json
 import re
@@ -29,35 +38,39 @@ _ORDER_FIELD = re.compile(r"([-+]?)((?:[^:\\]|\\.)*)(.*)", re.DOTALL)
 
 
 class ModelOrder:
-    """An `order_by` for a model, whose filter has conditions on the `narrowed` paths. Raises ModelMismatch.
+    """An `order_by`, in the forms that a query needs. Raises ModelMismatch for a field that the nodes can't sort.
 
-    `stored` is the order for the nodes, and `unconverted` the same without conversions. `named` is the order as an
-    `Index` declares it. `condition` is what the filter needs so that an index can serve the order.
+    `narrowed` has the paths on which the query's filter has conditions that an index can serve.
     """
 
     def __init__(self, *, model: type, order_by: OrderBy | None, narrowed: Collection[str] = ()) -> None:
         texts = order_fields(order_by)
-        self.named: list[str] = []
-        self.sort_fields: list[str] = []  # how a sort reads each field
-        self.paths: list[str] = []
-        self.stored: list[str] = []
-        self.unconverted: list[str] = []
-        self._is_ordered_as_stored = True
-        self.condition: Written = {}
         self._directions = [each.startswith("-") for each in texts]
-        self.is_descending = any(self._directions[:1])
+        self.is_descending = any(self._directions[:1])  # the direction of the first field
         self.is_mixed = len(set(self._directions)) > 1
+
+        # Each of these lists has one text for each field. The examples are for "-price", with the alias "cost".
+        self.paths: list[str] = []  # "price", for messages and to compare with the model's indexes
+        self.named: list[str] = []  # "price", as an `Index` would declare it: with a sign only if directions are mixed
+        self.stored: list[str] = []  # "-cost:number", the order that the nodes get
+        self.unconverted: list[str] = []  # "-cost", to try an index that lacks the conversion
+        self.sort_fields: list[str] = []  # "cost:number" with its defaults and former names, for a sort without index
+
+        self._is_ordered_as_stored = True  # whether the stored values are in order even without their conversions
+        self.condition: Written = {}  # what the filter must add, so that an index may serve the order
         self.times: list[FieldDescriptor] = []  # the datetime fields
-        self._checked: list[FieldDescriptor] = []  # the leading fields, whose order `check_next` verifies
-        self._readers: list[Callable[[Any], Iterator[Any]]] = []
-        self._last: list[tuple[bool, Any]] | None = None  # their (has a value, value) in the previous result
+
+        # For `check_next`. It compares the leading fields, up to the first that Python would not order as the nodes do.
+        self._checked: list[FieldDescriptor] = []
+        self._readers: list[Callable[[Any], Iterator[Any]]] = []  # each returns such a field of an object
+        self._last: list[tuple[bool, Any]] | None = None  # (has a value, value) of each in the previous result
         for place, text in enumerate(texts):
             found = _ORDER_FIELD.fullmatch(text)
             assert found is not None, "the pattern matches any text"
             sign, path, options = found.groups()
             field = _descriptor_of_sort_field(model, sign, path)
             field.check_is_stored()
-            if not options:
+            if not options:  # with options, such as `:caseless`, the application has chosen the order itself
                 field.check_has_known_order()
             if not options and not field.keeps_order:
                 raise field.error("is not stored in the order of its values, so no index gives it: sort the objects")
@@ -91,12 +104,13 @@ class ModelOrder:
         if not self._checked:
             return
         shown = [comparable(next(read(value))) for read in self._readers]
+        # None and NaN have no place among the values, and come before them.
         place = [(False, None) if each is None or is_nan(each) else (True, each) for each in shown]
         last = self._last
         self._last = place
         if self.times and last is not None:
             self._check_zones(shown, last, key)
-        with suppress(TypeError):  # the members of a union are in the order that an index has for types
+        with suppress(TypeError):  # Python can't compare the members of a union, so the order of the nodes stands
             if last is not None and self._precedes(place, last):
                 problem = f"the cluster has {format_key(key)} or the record before it under another value"
                 message = f"{problem} than the model shows, so it lacks the order by {', '.join(self.paths)}"
@@ -139,10 +153,13 @@ def _descriptor_of_sort_field(model: type, sign: str, path: str) -> FieldDescrip
 
 
 def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collection[str]) -> Written:
-    """A condition that the field has a value, so that an index which begins with it can serve the order.
+    """The condition that lets an index of the model give the order of this field. Empty if none is needed or safe.
 
-    Every record that the model writes meets it. An older record may lack a field with a computed default, and the
-    condition would leave that out, so for such a field it is the last resort.
+    An index has no entry for a record that lacks its first field, so the nodes use it only for a filter that excludes
+    such records. If the model always writes the field, requiring a value changes no result.
+
+    The exception is a default that only the model's code can compute. An older record may lack that field, and the
+    condition would leave it out. So such a field gets the condition only if no index can serve the order without it.
     """
     indexes = [each._unsigned_fields for each in getattr(model, "__indexes__", ())]
     declared = [[it.removesuffix(CASELESS) for it in each] for each in indexes if is_searched(each, narrowed)]
@@ -190,15 +207,20 @@ def sort_field(model: type, field: FieldDescriptor, options: str) -> str:
 
 
 def _refusing_unknown_defaults(read: IndexField, field: FieldDescriptor) -> IndexField:
-    """Replaces unknown defaults by an object, which no node sorts. Otherwise such a record would sort as None (P21)."""
+    """Makes a sort fail for a record that lacks the field, if the nodes can't be told its default (P21).
+
+    They would sort such a record as None, although its object shows a value, as from a `default_factory`. So the field
+    gets an empty object as its default. The nodes can't sort an object, and report the record (`unsortable`).
+    """
     steps = list(read.steps)
-    refused: dict[str, Any] = {}
+    refused: dict[str, Any] = {}  # the default of this step that has the empty object at the end of the path
     for depth in reversed(range(len(steps))):
         step = field.steps[depth]
         if steps[depth].default is None:
             if step.is_computed or (step.has_default and step.default not in (Default.OF_FIELDS, [], {}, None)):
                 steps[depth] = replace(steps[depth], default=json.dumps(refused))
             elif step.default is not Default.OF_FIELDS and any(each.default == "{}" for each in steps[depth + 1 :]):
+                # An object that is missing altogether shows None, so the default of its field must not apply.
                 steps[depth] = replace(steps[depth], default="null")
         refused = {steps[depth].member_names[0]: refused}
     return replace(read, steps=tuple(steps))
