@@ -186,6 +186,8 @@ class AttemptClaims:
 
         A build ignores locks, so a record can have got its entry after its part has reported what it loses.
         """
+        if not holders:
+            return
         own_keys, operations = set(self._plan.keys), self._plan.operations_by_group
         groups = {group_of_key(key, self._partitions) for keys in holders.values() for key in keys if key in own_keys}
         groups &= operations.keys()
