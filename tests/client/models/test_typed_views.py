@@ -421,6 +421,22 @@ async def test_an_update_returns_and_indexes_the_object_that_it_has_stored():
         assert await keys_of(doors.find("by", "ann")) == b"1"
 
 
+@virtual_time
+async def test_an_index_without_the_default_gives_no_wrong_order():
+    """Only a record that lacks the field, and matches the filter, stops the query."""
+    async with client_of(1) as client:
+        doors = view_of(client, Door)
+        await client.set_many({"v/1": '{"width": 2, "state": "ajar"}', "v/2": '{"width": 3}'})
+        await client.create_index("plain", prefix="v/", fields=["width", "state"])
+        assert await keys_of(doors.query({"width": 2}, order_by="state", limit=1)) == b"1"
+        await client.set("v/2", '{"width": 2}')
+        for order in ("state", "-state"):
+            with pytest.raises(InvalidRequest, match=r"lacks the default of Door\.state"):
+                await keys_of(doors.query({"width": 2}, order_by=order, limit=1))
+        await doors.rebuild_index("plain", fields=["width", "state"])
+        assert await keys_of(doors.query({"width": 2}, order_by="-state", limit=1)) == b"2"
+
+
 class Note(TypedDict):
     stars: int
 

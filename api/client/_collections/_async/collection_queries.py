@@ -355,7 +355,10 @@ class AsyncPlannedPages:
             return await with_filter(self._accepted)
         # After a rebuild of an assumed index, the same filter is accepted with the new id.
         first = self._accepted or self._continued
-        return await run_planned(self._indexes, self._selection, with_filter, self._timeout, first=first)
+        answer = await run_planned(self._indexes, self._selection, with_filter, self._timeout, first=first)
+        if first is None and self._accepted is not None and request.order_by:
+            await self._indexes.check_order_of_index(self._accepted, self._timeout)
+        return answer
 
     async def _with_filter(
         self, send: Send, request: QueryRequest, accept: Callable[..., Any], chosen: PlannedSelection

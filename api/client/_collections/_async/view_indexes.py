@@ -111,6 +111,25 @@ class AsyncViewIndexes(AsyncCollectionIndexes):
             if problem:
                 raise left_out(problem) if writes else InvalidRequest(Reason.INDEX_NEEDED, problem)
 
+    async def check_order_of_index(self, chosen: PlannedSelection, timeout: Duration | None) -> None:
+        """The nodes may take the order from a later field of a plain index, which has a missing field as null.
+
+        The results don't show that, because a misplaced record may lie beyond the limit.
+        """
+        model, order = self._keys.model, chosen.order.paths
+        if not order or not (chosen.given or order[1:]):
+            return
+        await self.list_if_due(timeout)
+        known = {*tested_paths(chosen.given), *order}
+        for index in self._undeclared_among(self._sender.recent_indexes.indexes):
+            paths = [each and each.path for each in indexed_fields(model, index)]
+            for plain in plain_fields(model, definition_of(index).fields):
+                may_give_order = plain.field.path in order and known.issuperset(paths[: plain.position])
+                if plain.position and may_give_order and (probe := plain.out_of_order()):
+                    probe = all_of([dict(decoded_filter(chosen.criteria()["filter"])), probe])
+                    if problem := await self.misreading(index, [(probe, plain.lack(is_spelling=False))], timeout):
+                        raise InvalidRequest(Reason.INDEX_NEEDED, problem)
+
     def _tested_in(self, index: DeclaredIndex, chosen: PlannedSelection) -> list[PlainField]:
         model, definition = self._keys.model, definition_of(index)
         fields = [*plain_fields(model, definition.fields), *plain_fields_of_filter(model, definition)]

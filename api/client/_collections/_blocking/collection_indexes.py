@@ -223,6 +223,9 @@ class CollectionIndexes:
     def repeat_probes(self, chosen: PlannedSelection, timeout: Duration | None, *, writes: bool) -> None:
         """Raises if a record that a view's index misreads was stored between its probes and the end of the call."""
 
+    def check_order_of_index(self, chosen: PlannedSelection, timeout: Duration | None) -> None:
+        """Raises if a view's index that may give the order has a matching record in the wrong place."""
+
     def for_earlier_token(self, selection: PlannedSelection) -> PlannedSelection:
         """Returns the selection as 0.12.0 translates it for the recently listed indexes."""
         listed = self._sender.recent_indexes.indexes

@@ -77,8 +77,19 @@ class PlainField:
             return _difference(for_indexes(self.model, given, [field.path]), by_name)
         if read.path != self.whole.path:
             return {"$or": [{read.path: PRESENT}, {field.stored: PRESENT}, {field.stored: None}]}
-        # It has the defaults or names of another model.
-        depths = [at for at, (its, own) in enumerate(zip(read.steps, self.whole.steps, strict=True)) if its != own]
+        return self._with_substitute()  # it has the defaults or names of another model
+
+    def out_of_order(self) -> Written | None:
+        """The probe for the records that the index has in another place than their objects belong."""
+        if self.read.steps == self.whole.steps or self.read.path != self.field.stored:
+            return None
+        # An index without defaults has these records as null, where it finds them without reading the others.
+        return all_of([self._with_substitute(), {} if self.read.has_substitutes else {self.read.path: None}])
+
+    def _with_substitute(self) -> Written:
+        """The records that lack a name for which the index and the model have different substitutes."""
+        field, steps = self.field, zip(self.read.steps, self.whole.steps, strict=True)
+        depths = [at for at, (its, own) in enumerate(steps) if its != own]
         return {"$or": [each for at in depths for each in field.without(at, field.steps[at].names[:1])]}
 
     def spelled_otherwise(self, given: Mapping[str, Any]) -> Written | None:
