@@ -104,7 +104,10 @@ class BulkChange(ABC):
 
     async def _keys_to_delete(self, selection: QuerySelection, position: Position) -> tuple[list[bytes], Position]:
         """Find the next keys: first in the order of the index, then in the order of the keys."""
-        if position.cursor is not None and can_move(selection.plan.spec):  # else the two orders are the same
+        # The entries of one value are in the order of the keys, so a walk reads them just as well. But under several
+        # key prefixes it sorts them, and scans the partitions that have too many.
+        spec = selection.plan.spec
+        if position.cursor is not None and (can_move(spec) or len(spec.test.key_prefixes) > 1):
             keys, position = await self._keys_in_index_order(selection, position, position.cursor)
             if keys or position.cursor is not None or position.walk is None:
                 return keys, position
@@ -134,7 +137,7 @@ class BulkChange(ABC):
             onward = QueryCursor(cursor.choice, edge_after(found.page, descending=False))
             return keys, Position(walk, onward, part or WalkPosition(0, PARTITIONS_PER_READ))
         if part is None or (part := part.after_groups()).done >= len(plan.groups):
-            return keys, Position(walk)
+            return keys, Position(walk if can_move(plan.spec) else None)
         if are_few(keys, limits) and not cursor.edge:
             part = part.widened()
         return keys, Position(walk, QueryCursor(cursor.choice), part)

@@ -165,6 +165,35 @@ async def test_a_record_is_deleted_that_evades_every_read_of_a_part_of_the_index
         assert [number for number in range(10) if await is_stored(b"x/%d" % number)] == []
 
 
+@pytest.mark.parametrize("prefixes", [(b"a/",), (b"a/", b"c/")])
+@virtual_time
+async def test_deleting_one_value_scans_no_records(monkeypatch, prefixes):
+    """Each partition has more of its entries than a walk can sort, and most of them are of another user."""
+    async with small_cluster("a", limits=Limits(page_items_max=4, page_examined_max=4)) as cluster:
+        keys = [b"%b/%d" % (owner, n) for owner, count in {b"a": 6, b"b": 40, b"c": 6}.items() for n in range(count)]
+        await cluster.store(*(set_request(key, "", {"i": "m"}) for key in keys))
+        sources, gather = set(), ScatterGather.gather
+
+        def note_and_gather(scatter_gather, groups, spec, *arguments):
+            sources.add(spec.source.index)
+            return gather(scatter_gather, groups, spec, *arguments)
+
+        request, count = kv_pb2.DeleteMatchesRequest(query={"index": "i", "equals": b"m"}), 0
+        user = Permissions("u", {Right.READ: prefixes, Right.WRITE: prefixes})
+        with monkeypatch.context() as patch:
+            patch.setattr(ScatterGather, "gather", note_and_gather)
+            while True:
+                page = await cluster.nodes["a"].gateway.delete_matches(request, cluster.deadline, user)
+                request.page_token, count = page.next_page_token, count + page.count
+                if not page.next_page_token:
+                    break
+        assert (count, sources) == (6 * len(prefixes), {"i"})
+        rows = [
+            await cluster.nodes["a"].gateway.scan(kv_pb2.ScanRequest(prefix=it), cluster.deadline) for it in prefixes
+        ]
+        assert not any(each.records for each in rows)
+
+
 @virtual_time
 async def test_a_token_with_added_keys_can_not_multiply_the_conditions():
     """Each key's operation has all conditions, so a small token could make a command that fits into no frame (P11)."""
