@@ -35,7 +35,7 @@ HEALTH_ADVICE = {
     "CLOCK_SKEW": "Synchronize the clock of that machine, for example with NTP. The data is not at risk.",
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
-    "OUTCOMES_NEARLY_FULL": "Run `ringhold cluster upgrade`, or spread these writes over more keys and hash tags.",
+    "OUTCOMES_NEARLY_FULL": "Send these writes in batches, or spread them over more keys and hash tags.",
     "REPLICAS_DIFFER": "Check the records, then run `ringhold scrub --node NAME --rebuild` for the wrong node.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
     "RESTORE_UNFINISHED": "Unless it still runs, repeat `ringhold backup restore` with `--resume`.",
