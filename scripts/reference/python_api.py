@@ -8,6 +8,7 @@ import inspect
 import re
 import sys
 from collections.abc import Iterable, Iterator
+from copy import deepcopy
 from dataclasses import is_dataclass
 from enum import Enum
 from functools import cache
@@ -172,6 +173,28 @@ def decorators_of(function: Function) -> set[str]:
     return {ast.unparse(each).rpartition(".")[2] for each in function.decorator_list}
 
 
+def with_types_of_overloads(function: Function, body: list[ast.stmt]) -> Function:
+    """An implementation may say `Any` for its result and its options, where its overloads have the types."""
+    overloads = [each for each in body if getattr(each, "name", None) == function.name and each is not function]
+    if not overloads or annotation_of(function.returns) != "Any":
+        return function
+    typed = deepcopy(function)
+    results = dict.fromkeys(result for each in overloads for result in alternatives_of(each.returns))
+    typed.returns = ast.Constant(" | ".join(results))
+    if function.args.kwarg and annotation_of(function.args.kwarg.annotation) == "Any":
+        typed.args = deepcopy(overloads[0].args)
+        for argument in typed.args.kwonlyargs:
+            if annotation_of(argument.annotation) == "Literal[False]":  # another overload takes True
+                argument.annotation = ast.Name("bool")
+    return typed
+
+
+def alternatives_of(annotation: ast.expr) -> list[str]:
+    if isinstance(annotation, ast.BinOp):
+        return alternatives_of(annotation.left) + alternatives_of(annotation.right)
+    return [annotation_of(annotation)]
+
+
 def members_of(kind: type) -> tuple[dict[str, str], dict[str, str]]:
     """The list items of the attributes and the sections of the methods, by name, with those of internal bases."""
     attributes, methods = {}, {}
@@ -195,7 +218,7 @@ def members_of(kind: type) -> tuple[dict[str, str], dict[str, str]]:
                     if decorators & {"property", "cached_property"}:
                         attributes[name] = item(f"{name}: {annotation_of(statement.returns)}", docstring)
                     elif name not in attributes:  # not the setter or deleter of a property
-                        methods[name] = method_text(kind, statement, base.__module__)
+                        methods[name] = method_text(kind, with_types_of_overloads(statement, body), base.__module__)
     return for_applications(kind, attributes), for_applications(kind, methods)
 
 
