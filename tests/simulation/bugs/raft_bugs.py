@@ -92,6 +92,13 @@ def lease_not_checked() -> Iterator[None]:
 
 
 @contextmanager
+def query_skips_lease_check() -> Iterator[None]:
+    """A query reads every group that its node believes to lead. Reads of keys still check their leases."""
+    with patched(seams.GROUPS_WITH_READ_LEASE, lambda _: lambda self, groups: self.groups_led(groups)):
+        yield
+
+
+@contextmanager
 def lease_counted_from_receipt() -> Iterator[None]:
     """Support counts from the receipt of a heartbeat instead of from the sending of the one that it acknowledges."""
 
@@ -405,6 +412,7 @@ RAFT_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (
     lease_kept_after_transfer,
     conflicting_entries_kept,
     read_without_confirmation,
+    query_skips_lease_check,
     read_before_first_commit,
     quorum_too_small,
     election_restriction_ignored,

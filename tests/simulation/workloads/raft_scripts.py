@@ -55,6 +55,24 @@ async def leader_gets_only_heartbeats(cluster: ScriptedCluster) -> None:
     await cluster.wait_until(lambda: leader_of(GROUP, followers) is not None)
 
 
+async def deposed_leader_is_queried(cluster: ScriptedCluster) -> None:
+    """A leader has handed a group over, and hears neither of the election nor of the record that is set after it."""
+    leader, successor, _ = cluster.leader_first()
+    reader = cluster.client(leader, MAY_FAIL)
+    await reader.get(KEYS[0])  # a new client asks for the topology, from which its node would learn of the successor
+    groups = leader.node.groups
+    replica = groups._replicas[GROUP]
+    await cluster.wait_until(lambda: replica.match_index(successor.node_id) == replica.log.last_index)
+    cluster.block_to(leader, Channel.RAFT)
+    transfer = leader.process.run(replica.transfer_leadership, successor.node_id, leader.clock.now())
+    leader.process.run(groups._write_loop.carry_out, replica, transfer)
+    await cluster.wait_until(lambda: leader_of(GROUP, [successor]) is not None)
+    await cluster.client(successor).set(KEYS[0])
+    await cluster.client(successor).get(KEYS[0])
+    assert groups.is_leader(GROUP), "a node that has stepped down refuses a query even without a lease check"
+    await reader.query()
+
+
 async def request_is_retried_after_its_window(cluster: ScriptedCluster) -> None:
     """The retry comes when the dedupe table has evicted the outcome."""
     client = cluster.client(cluster.machines[0])
