@@ -44,7 +44,7 @@ class SqliteConfig:
 
     wal_bytes_max: size of the WAL at which open views are closed.
 
-    views_max: if there are more views, the oldest is closed.
+    views_max: if more views are pinned (file.py), the one that was pinned first is closed.
 
     write_stall_s_max: a write that takes longer counts as a failure of the device.
 

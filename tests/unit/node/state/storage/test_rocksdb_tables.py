@@ -73,6 +73,15 @@ def test_tables_replace_deleted_rows(source, target):
     assert target.get(row_key(2, b"a")) is None
 
 
+def test_an_unused_view_does_not_see_an_ingested_table(source, target):
+    """A table changes rows without a write, so it must pin the views as well."""
+    key = row_key(1, b"000000")
+    with closing(target.snapshot()) as view:
+        asyncio.run(ingest(target, first_table(source)))
+        assert target.get(key) == source.get(key) is not None
+        assert (view.get(key), bool(stored_rows(view))) == (None, False)
+
+
 @pytest.mark.parametrize(
     ("sizes", "scans"),
     [([10] * 3 * CHUNK_ROWS_MAX, 3), ([CHUNK_BYTES_MAX // 4] * 12, 3), ([100, 100, 100, MIB] * 5, 5)],

@@ -229,6 +229,17 @@ async def start_rewrite(folder: Path) -> SqliteEngine:
     return engine
 
 
+async def test_an_unused_view_outlasts_the_change_of_file(tmp_path: Path) -> None:
+    """No write has pinned it, and later writes go to the other file. The old file stays until the view is closed."""
+    with closing(await start_rewrite(tmp_path)) as engine:
+        with closing(engine.snapshot()) as view:
+            await finish_maintenance(engine)
+            engine.write(WriteBatch({b"large-00": None}))
+            assert dict(all_rows(view)) == LARGE_ROWS
+        await finish_maintenance(engine)
+        assert files_in(tmp_path) == ["rows-1.sqlite"]
+
+
 async def test_failure_of_the_copy_does_not_affect_the_engine(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """The copy, which has counted as reusable space, is deleted. The large values are converted in place."""
     with closing(await start_rewrite(tmp_path)) as engine:
