@@ -295,7 +295,8 @@ class Gateway:
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         owner = owner_of(user)
         has_patches = any(operation[0] in PATCH_KINDS for operation in chain(*lists))
-        command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
+        count = sum(map(len, lists))  # a judgment has one key, but several operations
+        command = Command(request_id, request.anchor, transaction, count, owner=owner, has_patches=has_patches)
         needs_anchor = bool(request.request_id) and lacks_anchor(command.anchor_ms)
         if validation is None and all(partition_of(key, topology.partitions) == partition for key in keys):
             if needs_anchor:
