@@ -23,12 +23,17 @@ from ringhold import (
     Delete,
     Get,
     Increment,
+    InDoubt,
     InvalidRequest,
     KeyNotFound,
     ModelMismatch,
     Patch,
+    RingholdError,
     Set,
 )
+from ringhold.api.client._collections._async.view_spaces import AsyncModelViewSpace
+from ringhold.api.client._core.calls import MutationCall
+from ringhold.api.errors import error_for
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -285,8 +290,10 @@ class Door(BaseModel):
     ("stored", "name", "value"),
     [("{}", "state", "open"), ('{"width": false}', "width", 0), ('{"owner": "Ann"}', "owner", "ann")],
 )
+@pytest.mark.parametrize("has_judgments", [True, False], ids=["judgments", "versions"])
 @virtual_time
-async def test_a_comparison_judges_the_object_in_the_step_that_writes(stored, name, value, monkeypatch):
+async def test_a_comparison_judges_the_object_in_the_step_that_writes(stored, name, value, has_judgments, monkeypatch):
+    monkeypatch.setattr(AsyncModelViewSpace, "_has_judgments", has_judgments)
     async with client_of(1) as client:
         doors = view_of(client, Door)
 
@@ -360,6 +367,83 @@ async def test_an_id_survives_a_record_that_the_nodes_misread():
         widening = doors.transact().when(CompareField("1", "width", "<", 2)).then(Set("1", Door(width=2)))
         done = await widening.commit(request_id=b"once")
         assert (done.succeeded, await widening.commit(request_id=b"once")) == (True, done)
+
+
+@pytest.mark.parametrize("request_id", [None, b"once"], ids=["no ID", "ID"])
+@pytest.mark.parametrize(("name", "value"), [("state", "open"), ("owner", "")])
+@pytest.mark.ci_variants("state-open-no ID")
+@virtual_time
+async def test_a_judged_attempt_can_be_repeated_with_the_id_of_its_error(name, value, request_id, monkeypatch):
+    async with client_of(1) as client:
+        doors, handle = view_of(client, Door), MutationCall._handle_response
+
+        def lose_success(call, response, now):
+            if not response.succeeded:
+                return handle(call, response, now)
+            return call._handle_error(error_for("IN_DOUBT", "the answer was lost"), now)
+
+        await client.set("v/1", "{}")
+        entering = doors.transact().when(CompareField("1", name, "==", value)).then(Set("2", Door()))
+        monkeypatch.setattr(MutationCall, "_handle_response", lose_success)
+        with pytest.raises(InDoubt) as lost:
+            await entering.commit(request_id=request_id, timeout=0.1)
+        monkeypatch.setattr(MutationCall, "_handle_response", handle)
+        version = (await doors.get("2")).version
+        identity = {"request_id": lost.value.request_id, "anchor": lost.value.anchor}
+        await doors.set("1", Door(state="shut", owner="bob"))
+        done = await entering.commit(**identity)
+        assert (done.succeeded, done.results) == (True, (version,))
+        with pytest.raises(RingholdError) as refused:
+            await entering.then(Delete("3")).commit(**identity)
+        assert refused.value.reason == "REQUEST_ID_REUSED"
+
+
+class Reading(BaseModel):
+    level: float
+    price: Decimal
+    day: date
+
+
+@pytest.mark.parametrize("otherwise", [Get("1"), Delete("2")], ids=["reads", "writes"])
+@pytest.mark.parametrize(
+    ("name", "operand", "lower", "higher", "equal"),
+    [
+        pytest.param("level", 0.1, "0.09999999999999999", "0.10000000000000002", "0.10000000000000001", id="float"),
+        pytest.param("level", 0, "-5e-324", "5e-324", "-1e-330", id="zero"),
+        pytest.param("price", Decimal("0.1"), '"0.099999999999999999"', '"0.100000000000000001"', "0.10", id="decimal"),
+        pytest.param("day", date(2026, 1, 2), '"2026-01-01"', '"2026-01-03"', '"2026-01-02T00:00:00+02:00"', id="date"),
+    ],
+)
+@pytest.mark.ci_variants("float-writes")
+@virtual_time
+async def test_a_value_that_loads_as_the_operand_is_neither_lower_nor_higher(
+    name, operand, lower, higher, equal, otherwise, monkeypatch
+):
+    """C programs write 0.1 with 17 digits. Such a form is stored just before the commit."""
+    async with client_of(1) as client:
+        readings, commit, pending = view_of(client, Reading), AsyncTransaction.commit, []
+
+        async def store(text):
+            members = {"level": "1", "price": "1", "day": '"2026-01-01"', name: text}
+            await client.set("v/1", "{" + ",".join(f'"{it}":{each}' for it, each in members.items()) + "}")
+
+        async def after_a_write(self, **options):
+            if pending:
+                await store(pending.pop())
+            return await commit(self, **options)
+
+        async def holds(sign):
+            comparing = readings.transact().when(CompareField("1", name, sign, operand)).otherwise(otherwise)
+            return (await comparing.commit()).succeeded
+
+        monkeypatch.setattr(AsyncTransaction, "commit", after_a_write)
+        for before, sign, opposite in ((lower, "<", ">="), (higher, ">", "<="), (higher, "!=", "==")):
+            await store(before)
+            assert await holds(sign)
+            for asked in (sign, opposite):
+                await store(before)
+                pending.append(equal)
+                assert await holds(asked) == (asked == opposite)
 
 
 @pytest.mark.long

@@ -58,7 +58,7 @@ from ...operations import (
 from ...results import Match, Record, TransactionResult
 from ..options import check_options
 from ..queries.filters import stored_filter
-from ..queries.operands import meant_by, stored_operand
+from ..queries.operands import Notation, doubts_about, meant_by, stored_operand, sure_relations
 from ..queries.selections import LOAD_ERRORS, ModelFilter
 from ..schema.descriptors import FieldDescriptor, descriptor_at, descriptor_of
 from ..schema.keys import KeyType
@@ -151,11 +151,25 @@ class LoadedPatch:
 
 @dataclass(frozen=True, slots=True)
 class DoubtfulComparison:
-    """A comparison of a `field` that a record may lack or spell otherwise. `wanted` is its meaning for the objects."""
+    """A comparison of a `field` that a record may lack or spell otherwise. `wanted` is its meaning for the objects.
+
+    A *proof* holds on the nodes only if the loaded field has a certain relation to the operand. `proofs` has them by
+    operator, and lacks those that only the client can test.
+    """
 
     sent: CompareField
     field: FieldDescriptor
     wanted: ModelFilter
+    proofs: Mapping[str, Sequence[CompareField]]
+
+    @property
+    def has_proof(self) -> bool:
+        return self.sent.operator in self.proofs
+
+    @property
+    def for_nodes(self) -> CompareField:
+        """The proof to try before the client has seen the record."""
+        return self.proofs[self.sent.operator][0]
 
     def holds_for(self, record: Record) -> bool:
         holds = self.wanted.matches(record)
@@ -172,10 +186,10 @@ class DoubtfulComparison:
         """
         holds = record is not None and self.holds_for(record)
         judgment = kv_pb2.Judgment(relation=relation_of(self.sent), holds=holds)
-        proof = self.sent if holds else replace(self.sent, operator=OPPOSITES[self.sent.operator])
+        proofs = self.proofs.get(self.sent.operator if holds else OPPOSITES[self.sent.operator], ())
         if record is None:
             judgment.if_condition.absent = True
-        elif self.wanted.doubts is not None and holds_on_nodes(proof, record.value):
+        elif proof := next((each for each in proofs if holds_on_nodes(each, record.value)), None):
             judgment.if_relation.CopyFrom(relation_of(proof))
         else:
             judgment.if_condition.version = record.version
@@ -404,10 +418,20 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
             self._check_are_foreign(foreign, options.get("timeout"))
         if not (doubtful := dict(self._doubtful(comparisons))):
             return whole.commit(**options)
-        is_always_in_doubt = any(each.wanted.doubts is None for each in doubtful.values())
+        is_always_in_doubt = not all(each.has_proof for each in doubtful.values())
         if whole._writes_otherwise or (is_always_in_doubt and options.get("request_id") is not None):
             return self._commit_judged(whole, doubtful, options)
-        return self._commit_in_doubt(whole, doubtful, options)
+        try:
+            return self._commit_in_doubt(whole, doubtful, options)
+        except RingholdError as error:
+            if error.reason != Reason.REQUEST_ID_REUSED or not self._has_judgments:
+                raise
+        # The ID may be that of a later attempt, which has ended with InDoubt.
+        return self._commit_judged(whole, doubtful, options)
+
+    @property
+    def _has_judgments(self) -> bool:
+        return sender_of(self.client).feature_level() >= JUDGMENTS_LEVEL
 
     def _commit_judged(
         self, whole: Transaction, doubtful: Mapping[int, DoubtfulComparison], options: Options
@@ -417,8 +441,8 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
         An outdated verdict refuses the whole transaction. The comparisons of `_commit_in_doubt` would instead run
         `otherwise`, and their versions would make the repetition of a request_id another request.
         """
-        sender, timeout = sender_of(self.client), options.get("timeout")
-        deadline, pauses = now_s() + sender.core.call_timeout_s(timeout), conflict_pauses()
+        timeout = options.get("timeout")
+        deadline, pauses = now_s() + sender_of(self.client).core.call_timeout_s(timeout), conflict_pauses()
         while True:
             records = self.client.get_many([each.sent.key for each in doubtful.values()], timeout=timeout)
             judgments = {at: each.judgment(it) for (at, each), it in zip(doubtful.items(), records, strict=True)}
@@ -427,7 +451,7 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
             except RingholdError as error:
                 # A node of 0.12.0 takes a judgment for an empty condition.
                 is_unknown = error.reason in (Reason.FEATURE_NOT_ENABLED, Reason.CONDITION_INVALID)
-                if is_unknown and sender.feature_level() < JUDGMENTS_LEVEL:
+                if is_unknown and not self._has_judgments:
                     path = next(iter(doubtful.values())).field.path
                     raise error_for(Reason.FEATURE_NOT_ENABLED, f"{path}: {NEEDS_JUDGMENTS}", error.details) from error
                 if "outdated" not in error.details:
@@ -440,30 +464,36 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
     def _commit_in_doubt(
         self, whole: Transaction, doubtful: Mapping[int, DoubtfulComparison], options: Options
     ) -> TransactionResult:
-        """Lets the client judge a comparison whose record the nodes misread, on condition of that record's version.
+        """Leaves the comparisons to the nodes, and lets the client judge only if they misread a record.
 
-        A comparison that holds on the nodes has found its field in the usual form. One that fails may have missed a
-        default or another spelling, so the other branch also reads its record, at the same moment.
+        A proof that fails may have missed a default or another spelling, so the other branch also reads its record, at
+        the same moment. A cluster without judgments then gets a condition on that record's version, which no request_id
+        can repeat.
         """
         # The client's verdicts: the version of a record for which the comparison holds.
-        versions = {at: NO_VERSION for at, each in doubtful.items() if each.wanted.doubts is None}
+        versions = {at: NO_VERSION for at, each in doubtful.items() if not each.has_proof}
+        proofs = {at: comparison_of(each.for_nodes) for at, each in doubtful.items() if each.has_proof}
         deadline = now_s() + sender_of(self.client).core.call_timeout_s(options.get("timeout"))
         reads = [Get(each.sent.key) for each in doubtful.values()]
         while True:
-            if versions and options.get("request_id") is not None:
-                return self._commit_judged(whole, doubtful, with_next_id(options))
             verdicts = {at: comparison_of(Compare(doubtful[at].sent.key, version=it)) for at, it in versions.items()}
-            if (done := whole._variant(verdicts, reads).commit(**options)).succeeded:
+            if (done := whole._variant(proofs | verdicts, reads).commit(**options)).succeeded:
                 return done
             records, results = done.results[: len(reads)], done.results[len(reads) :]
             misread = {}
             for (at, each), record in zip(doubtful.items(), records, strict=True):
                 if not isinstance(record, Record) or not each.holds_for(record):
                     return TransactionResult(False, results)
-                if versions[at] != record.version if at in versions else not holds_on_nodes(each.sent, record.value):
+                if at in versions:
+                    is_proved = versions[at] == record.version
+                else:
+                    is_proved = holds_on_nodes(each.for_nodes, record.value)
+                if not is_proved:
                     misread[at] = record.version
             if not misread:  # another comparison has failed
                 return TransactionResult(False, results)
+            if self._has_judgments or options.get("request_id") is not None:
+                return self._commit_judged(whole, doubtful, with_next_id(options))
             if now_s() >= deadline:
                 raise error_for(Reason.TIMED_OUT, KEEPS_CHANGING)
             versions |= misread
@@ -475,7 +505,18 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
                 condition = {"$nin": [operand, None]} if each.operator == "!=" else {RELATIONS[each.operator]: operand}
                 wanted = ModelFilter(model=self.model, given={field.path: condition})
                 if not wanted.is_plain or operand is None or has_substitutes(field):
-                    yield position, DoubtfulComparison(self._whole_comparison(each), field, wanted)
+                    proofs = {} if wanted.doubts is None else self._proofs(each, field)
+                    yield position, DoubtfulComparison(self._whole_comparison(each), field, wanted, proofs)
+
+    def _proofs(self, given: CompareField, field: FieldDescriptor) -> dict[str, list[CompareField]]:
+        meant = meant_by(field, given.operand)
+        if doubts_about(field, meant) == []:
+            return {sign: [replace(self._whole_comparison(given), operator=sign)] for sign in OPPOSITES.values()}
+        relations = sure_relations(field, given.operand if isinstance(meant, Notation) else meant)
+        return {
+            sign: [self._whole_comparison(CompareField(given.key, given.field, *each)) for each in sure]
+            for sign, sure in relations.items()
+        }
 
     def _check_are_foreign(self, parts: Sequence[Patch | CompareField], timeout: Duration | None) -> None:
         """Refuses an unknown field for a record that loads, and has only the fields of the model."""

@@ -26,6 +26,7 @@ from ringhold.core.language.indexes.time_zones import TimeZone
 from ringhold.core.language.subclasses import Exact, base_value, is_day
 from ringhold.core.language.values.comparisons import equality_test
 from ringhold.core.language.values.paths import MISSING
+from ringhold.core.wire.transactions import Operator
 
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.zone_advice import with_model_remedy
@@ -313,6 +314,38 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
     low, high = (_number_operand(field, math.nextafter(nearest, each)) for each in (-math.inf, math.inf))
     near = {"$gt": low, "$lt": high, "$ne": _number_operand(field, nearest)}
     return [*field.with_value(near), *(field.with_value({"$elemMatch": near}) if field.is_untyped else ())]
+
+
+def sure_relations(field: FieldDescriptor, value: Any) -> Mapping[str, Sequence[tuple[Operator, Any]]]:
+    """For an operand with `doubts_about`: by operator, relations of the stored field that prove it for the loaded one.
+
+    The nodes take a stored 0.10000000000000001 for more than 0.1, although it loads as that float. So only the next
+    float proves a strict relation. They may also read a date as the day before (`_midnights_near`).
+    """
+    if field.kinds == [Exact.date] and is_day(value) and value > date.min:
+        before = value - timedelta(1)
+        return {
+            "<": [("<", before)],
+            "<=": [("<", value)],
+            ">": [(">", value)],
+            ">=": [(">=", value)],
+            "!=": [(">", value), ("<", before)],
+        }
+    if not isinstance(value, NUMBERS):
+        return {}
+    nearest = float(Decimal(value))
+    around = [math.nextafter(nearest, each) for each in (-math.inf, math.inf)]
+    if not all(map(math.isfinite, around)) or Decimal(repr(nearest)) != Decimal(str(value)):
+        return {}
+    lower, higher = (Decimal(repr(each)) if isinstance(value, Decimal) else each for each in around)
+    return {
+        "<": [("<=", lower)],
+        "<=": [("<=", value)],
+        ">": [(">=", higher)],
+        ">=": [(">=", value)],
+        "==": [("==", value)],
+        "!=": [(">=", higher), ("<=", lower)],
+    }
 
 
 def on_the_clock(field: FieldDescriptor, meant: Any) -> tuple[TimeZone | None, date | None]:
