@@ -239,7 +239,7 @@ class LocalCluster:
 def declare_only(client: "Client", wanted: "Sequence[DeclaredIndex]") -> None:
     """Leaves exactly these indexes, all of them ready."""
     missing = [definition_of(index) for index in wanted]
-    for index in client.list_indexes():
+    for index in client.list_indexes(include_dropped=True):
         if index.state == "READY" and definition_of(index) in missing:
             missing.remove(definition_of(index))
         else:

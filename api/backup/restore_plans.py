@@ -125,7 +125,7 @@ class RestorePlanner:
                 f"the cluster {where}. To keep its records, add --only-missing. To delete them and restore the "
                 "backup, add --overwrite"
             )
-        listed = call(client.list_indexes)
+        listed = call(client.list_indexes, include_dropped=True)
         declared = [each for each in listed if each.state != "DROPPING"]
         check_no_rebuild(declared, self._target)
         indexes = self._indexes_to_restore(chain.inventory.indexes, declared, position)

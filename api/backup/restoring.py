@@ -131,7 +131,7 @@ class BackupRestorer:
     def _check_plan_holds(self) -> None:
         """Wait for dropped indexes to free their names, and check that no index has changed since the plan."""
         while True:
-            declared = self._retrier.call(self._client.list_indexes)
+            declared = self._retrier.call(self._client.list_indexes, include_dropped=True)
             if all(each.state != "DROPPING" for each in declared):
                 break
             self._events.progress("waiting for dropped indexes", 0, 0)

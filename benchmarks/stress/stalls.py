@@ -123,7 +123,7 @@ class ShapeRun:
         """Before a shape and not after it, so that the last one does not take this time."""
         self._client.delete_range(prefix=PREFIX, timeout=BUILD_S_MAX)
         for wait in (False, True):
-            for index in self._client.list_indexes():
+            for index in self._client.list_indexes(include_dropped=True):
                 self._client.drop_index(index.name, wait=wait, timeout=BUILD_S_MAX)
 
     def _create_index(self, number: int, *, wait: bool = True) -> None:

@@ -298,6 +298,11 @@ def check_zones(index: DeclaredIndex, wanted: Iterable[str], remedy: str) -> Non
         )
 
 
+def is_declared_as(index: DeclaredIndex, other: DeclaredIndex) -> bool:
+    """Whether two indexes were declared alike. Their ids and rules may differ, as after a plain rebuild."""
+    return all(getattr(index, part) == getattr(other, part) for part in ("prefix", "fields", "unique", "filter"))
+
+
 def not_built(name: str, index: DeclaredIndex | None) -> Conflict:
     """The error for a build that has ended without a ready index."""
     if index is None or index.state is DeclaredIndexState.DROPPING:

@@ -50,7 +50,7 @@ class CopiedIndexes:
 
     def drop_others(self, point: RestorePoint) -> None:
         wanted = set(map(definition_of, ready_indexes(point)))
-        for index in self._call(self._client.list_indexes):
+        for index in self._call(self._client.list_indexes, include_dropped=True):
             if definition_of(index) not in wanted or index.state == "DROPPING":
                 self._note(f"dropping index {index.name!r}, which is not ready in the source with this definition")
                 # The source may have given records explicit entries under the name since.

@@ -105,7 +105,7 @@ def list_definitions(options: ClientOptions) -> None:
     `ringhold indexes` counts the entries of all indexes, including explicit ones.
     """
     with options.connect() as client:
-        options.show(definitions_view(client.list_indexes()))
+        options.show(definitions_view(client.list_indexes(include_dropped=True)))
 
 
 @index.subcommand(
@@ -186,12 +186,12 @@ def check_declared(client: "Client", name: str) -> None:
 
 
 def definition_of(client: "Client", name: str) -> "DeclaredIndex | None":
-    return next((each for each in client.list_indexes() if each.name == name), None)
+    return next((each for each in client.list_indexes(include_dropped=True) if each.name == name), None)
 
 
 def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | None":
     """Show the progress of a build or a drop. Returns the index in its next state, None if it is gone."""
-    from ringhold.core.wire.declared_indexes import MAY_BE_BUILDING
+    from ringhold.core.wire.declared_indexes import MAY_BE_BUILDING, is_declared_as
 
     from ..progress import index_progress
 
@@ -202,7 +202,7 @@ def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | N
             report(latest)
             time.sleep(POLL_S)
             latest = definition_of(client, first.name)
-    return latest
+    return latest if latest is not None and is_declared_as(latest, first) else None  # another may have its name
 
 
 def wait_for_switch(client: "Client", begun: "DeclaredIndex") -> "DeclaredIndex":

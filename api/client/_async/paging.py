@@ -5,6 +5,7 @@ from typing import Any
 
 from ringhold.core.language.arguments import (
     Duration,
+    check_bool,
 )
 from ringhold.core.language.indexes.index_values import decode_index_value
 from ringhold.core.wire.declared_indexes import DeclaredIndex, IndexListing, listing_of
@@ -109,6 +110,14 @@ async def names_with_entries(sender: AsyncSender) -> list[str]:
 async def index_listing(sender: AsyncSender, timeout: Duration | None) -> IndexListing:
     """Lists the indexes without those that are being dropped, which serve no query and refuse no write."""
     return {name: it for name, it in (await complete_listing(sender, timeout)).items() if it.state != "DROPPING"}
+
+
+async def public_listing(sender: AsyncSender, timeout: Duration | None, include_dropped: bool) -> list[DeclaredIndex]:
+    """The result of `list_indexes`. Applications create what it lacks, so a dropped index stays if it blocks that."""
+    check_bool("include_dropped", include_dropped)
+    response = await sender.bulk_read(ListDefinitionsRequest(), timeout)
+    shows_all = include_dropped or not response.reuses_names
+    return [each for each in listing_of(response).values() if shows_all or each.state != "DROPPING"]
 
 
 async def complete_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:

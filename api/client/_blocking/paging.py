@@ -7,6 +7,7 @@ from typing import Any
 
 from ringhold.core.language.arguments import (
     Duration,
+    check_bool,
 )
 from ringhold.core.language.indexes.index_values import decode_index_value
 from ringhold.core.wire.declared_indexes import DeclaredIndex, IndexListing, listing_of
@@ -110,6 +111,14 @@ def names_with_entries(sender: Sender) -> list[str]:
 def index_listing(sender: Sender, timeout: Duration | None) -> IndexListing:
     """Lists the indexes without those that are being dropped, which serve no query and refuse no write."""
     return {name: it for name, it in (complete_listing(sender, timeout)).items() if it.state != "DROPPING"}
+
+
+def public_listing(sender: Sender, timeout: Duration | None, include_dropped: bool) -> list[DeclaredIndex]:
+    """The result of `list_indexes`. Applications create what it lacks, so a dropped index stays if it blocks that."""
+    check_bool("include_dropped", include_dropped)
+    response = sender.bulk_read(ListDefinitionsRequest(), timeout)
+    shows_all = include_dropped or not response.reuses_names
+    return [each for each in listing_of(response).values() if shows_all or each.state != "DROPPING"]
 
 
 def complete_listing(sender: Sender, timeout: Duration | None, name: str = "") -> IndexListing:

@@ -339,10 +339,12 @@ class ClientCore:
             retries=ChangeRetryState(),
         )
 
-    def repeatable_change(self, request: Any, timeout: Duration | None) -> Call[Any]:
+    def repeatable_change(
+        self, request: Any, timeout: Duration | None, retries: ChangeRetryState | None = None
+    ) -> Call[Any]:
         """A change that can be repeated without harm, such as the creation of a declared index."""
         timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
-        retries = ChangeRetryState()
+        retries = retries or ChangeRetryState()
         return ReadCall(
             self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s, retries=retries
         )

@@ -158,6 +158,10 @@ class ChangeRetryState:
     _last: RingholdError | None = None
     _doubt: RingholdError | None = None
 
+    @property
+    def may_be_applied(self) -> bool:
+        return self._doubt is not None
+
     def record_error(self, error: RingholdError) -> RingholdError | None:
         self._last = more_informative(self._last, error)
         self._doubt = reason_for_doubt(self._doubt, error)

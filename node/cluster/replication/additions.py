@@ -128,7 +128,8 @@ class Preparer:
             # 1. Index entries: derive those of the declared indexes from each value.
             if stamp:
                 deriver, declared = machine.indexes.derivation(self._replica_set.engine)
-                additions = yield from additions_to(command.operations, deriver, declared)
+                dropped = machine.indexes.outline(self._replica_set.engine).dropped_names
+                additions = yield from additions_to(command.operations, deriver, declared, dropped)
             operations: Sequence[Operation] = yield from with_additions(command.operations, additions)
 
             # 2. Quotas: replace each write that would exceed one by its refusal.

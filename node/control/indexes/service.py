@@ -171,10 +171,12 @@ class IndexService:
         self._note_starter(entry, user)
         return entry
 
+    def _reuses_names(self) -> bool:
+        return self._context.topology_store.topology.feature_level >= NAME_REUSE_LEVEL
+
     def _may_reuse(self, name: str, catalog: Catalog) -> bool:
         """Whether a new index can have a name that dropped entries of the catalog still hold."""
-        is_enabled = self._context.topology_store.topology.feature_level >= NAME_REUSE_LEVEL
-        return is_enabled and public_name(name) == name and has_room_for_namesake(catalog)
+        return self._reuses_names() and public_name(name) == name and has_room_for_namesake(catalog)
 
     async def _keys_with_explicit_entries(
         self, name: str, copies: Sequence[CatalogCopy], deadline: float
@@ -235,8 +237,11 @@ class IndexService:
             if user is not None and not dropped_id:
                 check_drop(user, request.name, entry, self._all_permissions())
             if entry is None or entry.is_dropped or dropped_id not in (0, entry.id):
-                existed = bool(dropped_id) or entry is not None
-                return pb2.DropIndexResponse(existed=existed, can_be_replaced=self._can_replace(request.name, catalog))
+                return pb2.DropIndexResponse(
+                    existed=bool(dropped_id) or entry is not None,
+                    can_be_replaced=self._can_replace(request.name, catalog),
+                    was_dropped=not dropped_id and entry is not None and self._reuses_names(),
+                )
             dropped_id = entry.id
             drop_entries(catalog, entry.name)
             if has_dropped := await self.coordinator.replace(catalog, catalog.entries, deadline):
@@ -311,7 +316,7 @@ class IndexService:
         listed = catalog
         if request.name:
             listed = Catalog(entries=[entry for entry in catalog.entries if entry.name == request.name])
-        response = pb2.ListDefinitionsResponse(latest_rules=LATEST_RULES)
+        response = pb2.ListDefinitionsResponse(latest_rules=LATEST_RULES, reuses_names=self._reuses_names())
         slice_ = Slice()
         for name, of_name in sorted(entries_by_name(listed).items()):
             if slice_.spend(PART_WORK * max(1, len(copies))):

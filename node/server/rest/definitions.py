@@ -19,6 +19,7 @@ from ringhold.core.wire.declared_indexes import (
     DeclaredIndex,
     declared_index_of,
     empty_build_text,
+    is_declared_as,
     not_built,
     outdated_text,
     rebuilt_index,
@@ -214,7 +215,10 @@ async def create_index(call: RestCall, given: BuildParameters) -> DeclaredIndexJ
         request = indexes_pb2.CreateIndexRequest(partial_definition=wanted)
     index = (await call.run(request)).index
     if body.unique if given.wait is None else given.wait:
+        created = declared_index_of(index)
         index = await after_build(call, index, lambda it: it.state in MAY_BE_BUILDING, deadline)
+        if not is_declared_as(declared_index_of(index), created):
+            raise not_built(wanted.name, None)
         if index.state != indexes_pb2.INDEX_STATE_READY:
             raise not_built(wanted.name, declared_index_of(index))
     return declared_index_json(index)
@@ -229,8 +233,8 @@ async def list_definitions(call: RestCall, _given: Parameters) -> DeclaredIndexe
 async def drop_index(call: RestCall, given: DefinitionParameters) -> DroppedIndexJson:
     """Drop a declared index, and keep the records.
 
-    Its entries are removed in the background. Until then it is listed as DROPPING, and its name takes no explicit
-    entries.
+    Its entries are removed in the background. Until then it is listed as DROPPING, and explicit entries under its name
+    fail with `OVERLOADED`.
     """
     name = index_name(given.name)
     return DroppedIndexJson(name=name, existed=(await call.run(indexes_pb2.DropIndexRequest(name=name))).existed)

@@ -211,6 +211,12 @@ class Outline:
         return frozenset(name for each in reserved for name in (each.name, each.stored_name))
 
     @cached_property
+    def dropped_names(self) -> frozenset[str]:
+        """The reserved names that become free when the clean-up of dropped indexes ends."""
+        kept = self.definitions_in(MAINTAINED)
+        return self.reserved_names.difference(name for each in kept for name in (each.name, each.stored_name))
+
+    @cached_property
     def ready_names(self) -> PrefixTable[str]:
         return PrefixTable((each.prefix, each.stored_name) for each in self.definitions_in((READY,)))
 

@@ -6,6 +6,7 @@ is, so its fingerprint is the same under every catalog.
 
 from collections.abc import Container, Sequence
 
+from ringhold.api.errors import Overloaded, Reason
 from ringhold.api.limits import KIB, MIB
 from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.core.language.slicing import Sliced
@@ -24,8 +25,13 @@ Replicas take seconds to apply this much, so a higher limit would make the other
 """
 
 
-def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Container[str]) -> Sliced[list[Addition]]:
-    """The derived entries or the refusal of each operation that has any. `declared` are the names of the indexes."""
+def additions_to(
+    operations: Sequence[Operation], deriver: Deriver, declared: Container[str], dropped: Container[str] = ()
+) -> Sliced[list[Addition]]:
+    """The derived entries or the refusal of each operation that has any. `declared` are the names of the indexes.
+
+    Those that are `dropped` will soon take explicit entries. Such an entry raises Overloaded, so that clients retry it.
+    """
     additions: list[Addition] = []
     size = words_size = 0
     for position, (kind, key, rest) in enumerate(operations):
@@ -34,7 +40,7 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
             continue
         try:
             if not content.startswith(NO_INDEXES):
-                _check_explicit(content, declared)
+                _check_explicit(content, declared, dropped)
                 yield decoding_work(content)
             value = value_of(content)
             indexes = deriver.on_key(key)
@@ -62,8 +68,11 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
     return additions
 
 
-def _check_explicit(content: bytes, declared: Container[str]) -> None:
-    """Refuse explicit entries under the name of a declared index. Raises NotIndexable."""
+def _check_explicit(content: bytes, declared: Container[str], dropped: Container[str]) -> None:
+    """Refuse explicit entries under the name of a declared index. Raises NotIndexable and Overloaded."""
     for name, _ in decode_indexes(content):
+        if name in dropped:
+            message = f"the name {name!r} takes explicit entries once those of the dropped index are removed"
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "200"})
         if name in declared:
             raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")

@@ -9,7 +9,7 @@ from model.cluster import client_of
 from pydantic import BaseModel
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import ChangeRefused, Conflict, DuplicateValue, Index, InvalidRequest, Set
+from ringhold import ChangeRefused, Conflict, DuplicateValue, Index, InDoubt, InvalidRequest, Overloaded, Reason, Set
 from ringhold.node.control.admin.quota_sums import IDLE_INTERVAL_S
 from ringhold.node.control.indexes import permissions, service
 from ringhold.node.control.indexes.builder import IndexBuilder
@@ -46,7 +46,7 @@ async def indexed(builders):
 
 
 async def states(client):
-    return {each.name: each.state for each in await client.list_indexes()}
+    return {each.name: each.state for each in await client.list_indexes(include_dropped=True)}
 
 
 async def waits_for_removal(builders, call):
@@ -54,7 +54,7 @@ async def waits_for_removal(builders, call):
     await pass_time(3)
     waits = not task.done()
     builders.set()
-    assert await task
+    await task
     return waits
 
 
@@ -66,10 +66,58 @@ async def test_a_dropped_index_serves_no_query_and_refuses_no_write_while_it_has
         await client.batch([Set("k/twin", '{"a": "a0"}'), Set("k/unfit", '{"a": {}}')])
         with pytest.raises(Conflict, match="DROPPING"):
             await client.count_matches("i", "a1")
-        with pytest.raises(InvalidRequest, match="no explicit entries"):
-            await client.set("k/explicit", "", indexes={"i": "x"})
-        assert await waits_for_removal(builders, client.drop_index("i", wait=True))
-        await client.set("k/explicit", "", indexes={"i": "x"})
+
+
+@pytest.mark.parametrize("prefix", ["", "k/"], ids=["client", "view"])
+@virtual_time
+async def test_a_dropped_index_is_neither_listed_nor_dropped_again(builders, prefix):
+    async with indexed(builders) as client:
+        store = client.namespace(prefix) if prefix else client
+        assert [await store.drop_index("i"), await store.drop_index("i")] == [True, False]
+        assert await store.list_indexes() == []
+        assert await states(store) == {"i": "DROPPING"}
+        assert await waits_for_removal(builders, store.drop_index("i", wait=True))
+        assert await states(store) == {}
+
+
+@virtual_time
+async def test_a_drop_whose_answer_is_lost_has_found_the_index(builders, monkeypatch):
+    can_replace = service.IndexService._can_replace
+
+    def fail_once(*_):
+        monkeypatch.setattr(service.IndexService, "_can_replace", can_replace)
+        raise InDoubt(Reason.IN_DOUBT, "the answer is lost")
+
+    monkeypatch.setattr(service.IndexService, "_can_replace", fail_once)
+    async with indexed(builders) as client:
+        assert await client.drop_index("i")
+
+
+@pytest.mark.parametrize("kind", ["batch", "transaction"])
+@virtual_time
+async def test_explicit_entries_wait_for_the_removal(builders, kind):
+    sets = [Set(f"e/{n}", "", indexes={"i": "x"}) for n in range(8)]
+    async with indexed(builders) as client:
+        await client.drop_index("i")
+        await client.set("other", "", indexes={"other": "x"})
+        with pytest.raises(Overloaded, match="dropped index"):
+            await client.set("late", "", indexes={"i": "x"}, timeout=1)
+        assert await waits_for_removal(
+            builders, client.batch(sets) if kind == "batch" else client.transact().then(*sets).commit()
+        )
+        assert await client.count_matches("i", "x") == len(sets)
+
+
+@virtual_time
+async def test_a_caller_that_waits_for_a_build_notices_that_another_index_has_the_name(builders):
+    async with indexed(builders) as client:
+        creation = asyncio.ensure_future(client.create_index("j", fields=["b"], unique=True))
+        await pass_time(20.25)  # it is in a long pause
+        await client.drop_index("j")
+        await client.create_index("j", fields=["b"], wait=False)
+        builders.set()
+        with pytest.raises(Conflict, match="dropped during its build"):
+            await creation
 
 
 @virtual_time
@@ -110,7 +158,8 @@ async def test_a_name_is_dropped_and_declared_more_often_than_the_catalog_has_ro
 async def test_a_drop_waits_below_the_feature_level(builders, monkeypatch):
     monkeypatch.setattr(service, "NAME_REUSE_LEVEL", FEATURE_LEVEL + 1)
     async with indexed(builders) as client:
-        await client.drop_index("i", wait=False)
+        assert [await client.drop_index("i", wait=False) for _ in range(2)] == [True, True]
+        assert [each.state for each in await client.list_indexes()] == ["DROPPING"]
         with pytest.raises(ChangeRefused, match="still being dropped"):
             await client.create_index("i", fields=["b"])
         assert await waits_for_removal(builders, client.drop_index("i"))

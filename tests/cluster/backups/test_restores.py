@@ -288,7 +288,8 @@ def test_nothing_is_deleted_during_a_rebuild(client, destination, restore, monke
     before = list(client.scan())
     (index,) = client.list_indexes()
     with monkeypatch.context() as patch:
-        patch.setattr(Client, "list_indexes", lambda _: [replace(index, successor=replace(index, state="BUILDING"))])
+        rebuilding = replace(index, successor=replace(index, state="BUILDING"))
+        patch.setattr(Client, "list_indexes", lambda _, **_options: [rebuilding])
         restore("--overwrite", code=1, says="is being rebuilt")
     assert list(client.scan()) == before
     client.rebuild_index("n", fields=["n", "m"])

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,ringhold/api/proto/ringhold/v1/indexes.proto\x12\x0bringhold.v1\"n\n\x0fIndexDefinition\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\x12\x0e\n\x06\x66ields\x18\x03 \x03(\t\x12\x0e\n\x06unique\x18\x04 \x01(\x08\x12\r\n\x05rules\x18\x05 \x01(\r\x12\x0e\n\x06\x66ilter\x18\x06 \x01(\t\">\n\x0cIndexFailure\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x11\n\tother_key\x18\x03 \x01(\x0c\"\xc6\x02\n\rDeclaredIndex\x12\x30\n\ndefinition\x18\x01 \x01(\x0b\x32\x1c.ringhold.v1.IndexDefinition\x12&\n\x05state\x18\x02 \x01(\x0e\x32\x17.ringhold.v1.IndexState\x12\x14\n\x0crecords_done\x18\x03 \x01(\x04\x12\x15\n\rrecords_total\x18\x04 \x01(\x04\x12\x16\n\x0erecords_failed\x18\x05 \x01(\x04\x12+\n\x08\x66\x61ilures\x18\x06 \x03(\x0b\x32\x19.ringhold.v1.IndexFailure\x12\n\n\x02id\x18\x14 \x01(\x04\x12-\n\tsuccessor\x18\x15 \x01(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\x12\x19\n\x11silent_partitions\x18\x16 \x01(\r\x12\x13\n\x0b\x62uilt_empty\x18\x17 \x01(\x08\"\x93\x01\n\x12\x43reateIndexRequest\x12\x30\n\ndefinition\x18\x01 \x01(\x0b\x32\x1c.ringhold.v1.IndexDefinition\x12\x38\n\x12partial_definition\x18\x02 \x01(\x0b\x32\x1c.ringhold.v1.IndexDefinition\x12\x11\n\trules_max\x18\x03 \x01(\r\"P\n\x13\x43reateIndexResponse\x12)\n\x05index\x18\x01 \x01(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\x12\x0e\n\x06is_new\x18\x02 \x01(\x08\"=\n\x16ListDefinitionsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rreads_filters\x18\x02 \x01(\x08\"\\\n\x17ListDefinitionsResponse\x12+\n\x07indexes\x18\x01 \x03(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\x12\x14\n\x0clatest_rules\x18\x02 \x01(\r\" \n\x10\x44ropIndexRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"=\n\x11\x44ropIndexResponse\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\x12\x17\n\x0f\x63\x61n_be_replaced\x18\x02 \x01(\x08\"\xa6\x01\n\x13RebuildIndexRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x06prefix\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x0e\n\x06\x66ields\x18\x03 \x03(\t\x12\x13\n\x06unique\x18\x04 \x01(\x08H\x01\x88\x01\x01\x12\x13\n\x06\x66ilter\x18\x05 \x01(\tH\x02\x88\x01\x01\x12\x11\n\trules_max\x18\x06 \x01(\rB\t\n\x07_prefixB\t\n\x07_uniqueB\t\n\x07_filter\"A\n\x14RebuildIndexResponse\x12)\n\x05index\x18\x01 \x01(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\"$\n\x14\x43\x61ncelRebuildRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"(\n\x15\x43\x61ncelRebuildResponse\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08*\xa5\x01\n\nIndexState\x12\x1b\n\x17INDEX_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14INDEX_STATE_BUILDING\x10\x01\x12\x15\n\x11INDEX_STATE_READY\x10\x02\x12\x16\n\x12INDEX_STATE_FAILED\x10\x03\x12\x18\n\x14INDEX_STATE_DROPPING\x10\x04\x12\x17\n\x13INDEX_STATE_UNKNOWN\x10\x05\x32\xb2\x03\n\x07Indexes\x12P\n\x0b\x43reateIndex\x12\x1f.ringhold.v1.CreateIndexRequest\x1a .ringhold.v1.CreateIndexResponse\x12\\\n\x0fListDefinitions\x12#.ringhold.v1.ListDefinitionsRequest\x1a$.ringhold.v1.ListDefinitionsResponse\x12J\n\tDropIndex\x12\x1d.ringhold.v1.DropIndexRequest\x1a\x1e.ringhold.v1.DropIndexResponse\x12S\n\x0cRebuildIndex\x12 .ringhold.v1.RebuildIndexRequest\x1a!.ringhold.v1.RebuildIndexResponse\x12V\n\rCancelRebuild\x12!.ringhold.v1.CancelRebuildRequest\x1a\".ringhold.v1.CancelRebuildResponseB5\n\x0bringhold.v1B\x0cIndexesProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,ringhold/api/proto/ringhold/v1/indexes.proto\x12\x0bringhold.v1\"n\n\x0fIndexDefinition\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\x12\x0e\n\x06\x66ields\x18\x03 \x03(\t\x12\x0e\n\x06unique\x18\x04 \x01(\x08\x12\r\n\x05rules\x18\x05 \x01(\r\x12\x0e\n\x06\x66ilter\x18\x06 \x01(\t\">\n\x0cIndexFailure\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x11\n\tother_key\x18\x03 \x01(\x0c\"\xc6\x02\n\rDeclaredIndex\x12\x30\n\ndefinition\x18\x01 \x01(\x0b\x32\x1c.ringhold.v1.IndexDefinition\x12&\n\x05state\x18\x02 \x01(\x0e\x32\x17.ringhold.v1.IndexState\x12\x14\n\x0crecords_done\x18\x03 \x01(\x04\x12\x15\n\rrecords_total\x18\x04 \x01(\x04\x12\x16\n\x0erecords_failed\x18\x05 \x01(\x04\x12+\n\x08\x66\x61ilures\x18\x06 \x03(\x0b\x32\x19.ringhold.v1.IndexFailure\x12\n\n\x02id\x18\x14 \x01(\x04\x12-\n\tsuccessor\x18\x15 \x01(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\x12\x19\n\x11silent_partitions\x18\x16 \x01(\r\x12\x13\n\x0b\x62uilt_empty\x18\x17 \x01(\x08\"\x93\x01\n\x12\x43reateIndexRequest\x12\x30\n\ndefinition\x18\x01 \x01(\x0b\x32\x1c.ringhold.v1.IndexDefinition\x12\x38\n\x12partial_definition\x18\x02 \x01(\x0b\x32\x1c.ringhold.v1.IndexDefinition\x12\x11\n\trules_max\x18\x03 \x01(\r\"P\n\x13\x43reateIndexResponse\x12)\n\x05index\x18\x01 \x01(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\x12\x0e\n\x06is_new\x18\x02 \x01(\x08\"=\n\x16ListDefinitionsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rreads_filters\x18\x02 \x01(\x08\"r\n\x17ListDefinitionsResponse\x12+\n\x07indexes\x18\x01 \x03(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\x12\x14\n\x0clatest_rules\x18\x02 \x01(\r\x12\x14\n\x0creuses_names\x18\x03 \x01(\x08\" \n\x10\x44ropIndexRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"R\n\x11\x44ropIndexResponse\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\x12\x17\n\x0f\x63\x61n_be_replaced\x18\x02 \x01(\x08\x12\x13\n\x0bwas_dropped\x18\x03 \x01(\x08\"\xa6\x01\n\x13RebuildIndexRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x06prefix\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x0e\n\x06\x66ields\x18\x03 \x03(\t\x12\x13\n\x06unique\x18\x04 \x01(\x08H\x01\x88\x01\x01\x12\x13\n\x06\x66ilter\x18\x05 \x01(\tH\x02\x88\x01\x01\x12\x11\n\trules_max\x18\x06 \x01(\rB\t\n\x07_prefixB\t\n\x07_uniqueB\t\n\x07_filter\"A\n\x14RebuildIndexResponse\x12)\n\x05index\x18\x01 \x01(\x0b\x32\x1a.ringhold.v1.DeclaredIndex\"$\n\x14\x43\x61ncelRebuildRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"(\n\x15\x43\x61ncelRebuildResponse\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08*\xa5\x01\n\nIndexState\x12\x1b\n\x17INDEX_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14INDEX_STATE_BUILDING\x10\x01\x12\x15\n\x11INDEX_STATE_READY\x10\x02\x12\x16\n\x12INDEX_STATE_FAILED\x10\x03\x12\x18\n\x14INDEX_STATE_DROPPING\x10\x04\x12\x17\n\x13INDEX_STATE_UNKNOWN\x10\x05\x32\xb2\x03\n\x07Indexes\x12P\n\x0b\x43reateIndex\x12\x1f.ringhold.v1.CreateIndexRequest\x1a .ringhold.v1.CreateIndexResponse\x12\\\n\x0fListDefinitions\x12#.ringhold.v1.ListDefinitionsRequest\x1a$.ringhold.v1.ListDefinitionsResponse\x12J\n\tDropIndex\x12\x1d.ringhold.v1.DropIndexRequest\x1a\x1e.ringhold.v1.DropIndexResponse\x12S\n\x0cRebuildIndex\x12 .ringhold.v1.RebuildIndexRequest\x1a!.ringhold.v1.RebuildIndexResponse\x12V\n\rCancelRebuild\x12!.ringhold.v1.CancelRebuildRequest\x1a\".ringhold.v1.CancelRebuildResponseB5\n\x0bringhold.v1B\x0cIndexesProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,8 +32,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ringhold.api.proto.ringhold
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013ringhold.v1B\014IndexesProtoP\001Z\026ringhold/v1;ringholdv1'
-  _globals['_INDEXSTATE']._serialized_start=1369
-  _globals['_INDEXSTATE']._serialized_end=1534
+  _globals['_INDEXSTATE']._serialized_start=1412
+  _globals['_INDEXSTATE']._serialized_end=1577
   _globals['_INDEXDEFINITION']._serialized_start=61
   _globals['_INDEXDEFINITION']._serialized_end=171
   _globals['_INDEXFAILURE']._serialized_start=173
@@ -47,19 +47,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTDEFINITIONSREQUEST']._serialized_start=798
   _globals['_LISTDEFINITIONSREQUEST']._serialized_end=859
   _globals['_LISTDEFINITIONSRESPONSE']._serialized_start=861
-  _globals['_LISTDEFINITIONSRESPONSE']._serialized_end=953
-  _globals['_DROPINDEXREQUEST']._serialized_start=955
-  _globals['_DROPINDEXREQUEST']._serialized_end=987
-  _globals['_DROPINDEXRESPONSE']._serialized_start=989
-  _globals['_DROPINDEXRESPONSE']._serialized_end=1050
-  _globals['_REBUILDINDEXREQUEST']._serialized_start=1053
-  _globals['_REBUILDINDEXREQUEST']._serialized_end=1219
-  _globals['_REBUILDINDEXRESPONSE']._serialized_start=1221
-  _globals['_REBUILDINDEXRESPONSE']._serialized_end=1286
-  _globals['_CANCELREBUILDREQUEST']._serialized_start=1288
-  _globals['_CANCELREBUILDREQUEST']._serialized_end=1324
-  _globals['_CANCELREBUILDRESPONSE']._serialized_start=1326
-  _globals['_CANCELREBUILDRESPONSE']._serialized_end=1366
-  _globals['_INDEXES']._serialized_start=1537
-  _globals['_INDEXES']._serialized_end=1971
+  _globals['_LISTDEFINITIONSRESPONSE']._serialized_end=975
+  _globals['_DROPINDEXREQUEST']._serialized_start=977
+  _globals['_DROPINDEXREQUEST']._serialized_end=1009
+  _globals['_DROPINDEXRESPONSE']._serialized_start=1011
+  _globals['_DROPINDEXRESPONSE']._serialized_end=1093
+  _globals['_REBUILDINDEXREQUEST']._serialized_start=1096
+  _globals['_REBUILDINDEXREQUEST']._serialized_end=1262
+  _globals['_REBUILDINDEXRESPONSE']._serialized_start=1264
+  _globals['_REBUILDINDEXRESPONSE']._serialized_end=1329
+  _globals['_CANCELREBUILDREQUEST']._serialized_start=1331
+  _globals['_CANCELREBUILDREQUEST']._serialized_end=1367
+  _globals['_CANCELREBUILDRESPONSE']._serialized_start=1369
+  _globals['_CANCELREBUILDRESPONSE']._serialized_end=1409
+  _globals['_INDEXES']._serialized_start=1580
+  _globals['_INDEXES']._serialized_end=2014
 # @@protoc_insertion_point(module_scope)

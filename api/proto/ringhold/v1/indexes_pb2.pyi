@@ -99,12 +99,14 @@ class ListDefinitionsRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., reads_filters: bool = ...) -> None: ...
 
 class ListDefinitionsResponse(_message.Message):
-    __slots__ = ("indexes", "latest_rules")
+    __slots__ = ("indexes", "latest_rules", "reuses_names")
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     LATEST_RULES_FIELD_NUMBER: _ClassVar[int]
+    REUSES_NAMES_FIELD_NUMBER: _ClassVar[int]
     indexes: _containers.RepeatedCompositeFieldContainer[DeclaredIndex]
     latest_rules: int
-    def __init__(self, indexes: _Optional[_Iterable[_Union[DeclaredIndex, _Mapping]]] = ..., latest_rules: _Optional[int] = ...) -> None: ...
+    reuses_names: bool
+    def __init__(self, indexes: _Optional[_Iterable[_Union[DeclaredIndex, _Mapping]]] = ..., latest_rules: _Optional[int] = ..., reuses_names: bool = ...) -> None: ...
 
 class DropIndexRequest(_message.Message):
     __slots__ = ("name",)
@@ -113,12 +115,14 @@ class DropIndexRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class DropIndexResponse(_message.Message):
-    __slots__ = ("existed", "can_be_replaced")
+    __slots__ = ("existed", "can_be_replaced", "was_dropped")
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     CAN_BE_REPLACED_FIELD_NUMBER: _ClassVar[int]
+    WAS_DROPPED_FIELD_NUMBER: _ClassVar[int]
     existed: bool
     can_be_replaced: bool
-    def __init__(self, existed: bool = ..., can_be_replaced: bool = ...) -> None: ...
+    was_dropped: bool
+    def __init__(self, existed: bool = ..., can_be_replaced: bool = ..., was_dropped: bool = ...) -> None: ...
 
 class RebuildIndexRequest(_message.Message):
     __slots__ = ("name", "prefix", "fields", "unique", "filter", "rules_max")

@@ -88,7 +88,7 @@ class IndexesServicer(object):
 
     def DropIndex(self, request, context):
         """DropIndex returns when no query uses the index and it refuses no write, and is idempotent. Its entries are removed
-        in the background. Until then it is listed as DROPPING, and its name takes no explicit entries.
+        in the background. Until then it is listed as DROPPING, and explicit entries under its name fail with OVERLOADED.
 
         It needs RIGHT_INDEX for the name and RIGHT_READ for the prefix. If an index is managed by a user who cannot write
         its keys, the owners of those keys can drop it too. They need RIGHT_READ and RIGHT_WRITE for its prefix, and
