@@ -22,6 +22,7 @@ from support import generated_models as drawn
 from support.generated_models import LIBRARIES, ONLY_PYDANTIC, Colour, FieldPlan, Kind, ModelPlan, Point
 
 from ringhold import AsyncClient, Conflict, Index, InvalidRequest, MigrationFailed, ModelMismatch, PartlyPatched, Set
+from ringhold.api.client._collections.schema.descriptors import Default, descriptor_of
 from ringhold.api.client._collections.schema.loading import load_model
 from ringhold.api.client._collections.schema.models import model_fields
 
@@ -270,6 +271,7 @@ class Trial:
         for _ in range(rounds):
             for call in self._calls_without_indexes():
                 await self._judge(call)
+        await self._order_by_foreign_index(rounds)
         if await self._create_indexes():
             for _ in range(rounds):
                 for call in self._calls_with_indexes():
@@ -289,6 +291,32 @@ class Trial:
 
     async def _store(self) -> None:
         await self.client.batch([Set(self.records.key(key), text) for key, text in self.stored.items()])
+
+    async def _order_by_foreign_index(self, rounds: int) -> None:
+        """Another program creates an index without the model. It has its own dice, so that other draws stay alike."""
+        dice, self.dice = self.dice, Random(f"foreign {self.seed}")
+        for path in self.single[:3]:
+            field = descriptor_of(self.model, path)
+            is_in_union = any(step.default is Default.UNKNOWN and not step.is_computed for step in field.steps)
+            if field.is_read_by_code or field.is_written_by_code or is_in_union:
+                continue  # an index may misplace a value that only the model's code gives (P21's exception)
+            fields = [model_fields(self.model)["group"].stored_name, field.stored]
+            with suppress(Conflict):  # a record has a value that no index can have
+                await self.client.create_index("foreign", prefix=self.records.prefix, fields=fields)
+                self.ordered = path
+                for _ in range(rounds):
+                    await self._judge(self.order_of_group)
+            await self.client.drop_index("foreign", wait=True)
+        self.dice, self.ordered = dice, None
+
+    async def order_of_group(self, _wanted: Any, _keys: list[bytes]) -> Any:
+        """The nodes refuse to sort a record that relies on a default factory."""
+        try:
+            return await self.order({}, list(self.objects))
+        except ModelMismatch as error:
+            if "can't sort" not in str(error) or not descriptor_of(self.model, self.ordered).has_computed_default:
+                raise
+        return None, None
 
     async def _create_indexes(self) -> bool:
         """An index may miss only what `check` lists, and no longer after `migrate`."""

@@ -87,6 +87,7 @@ def _merge_query_results(
     if other_choices:
         return None
     response.first_page_token = results[0].first_page_token
+    response.order_readings[:] = results[0].order_readings
     matches: Sequence[Match] = ()
     if query.count_only:
         response.count, position = sum_counts([each.share for each in results])

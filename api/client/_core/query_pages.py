@@ -51,6 +51,14 @@ def query_request(
     return request
 
 
+def choice_in_token(token: bytes) -> Hashable | None:
+    """The index that a node's page token names. None if the token is empty or encrypted."""
+    try:
+        return position_in(token, token[1:HEADER_BYTES], QueryCursor).choice
+    except InvalidRequest:
+        return None
+
+
 class QueryPages(Pages):
     """The pages of a `QueryRequest`. Its items are matches, whose index values only serve as positions."""
 
@@ -105,11 +113,8 @@ class QueryPages(Pages):
     @property
     def read_by(self) -> Hashable:
         """Stands for the index of the last page. A user's token is encrypted, and is then specific to the query too."""
-        token = self._first_page_token
-        try:
-            return position_in(token, token[1:HEADER_BYTES], QueryCursor).choice
-        except InvalidRequest:
-            return token
+        choice = choice_in_token(self._first_page_token)
+        return self._first_page_token if choice is None else choice
 
     def begin(self, token: str | None, key_prefix: bytes = b"") -> None:
         super().begin(token, key_prefix)

@@ -6,6 +6,7 @@ See docs/guide/indexes.md. Functions raise InvalidRequest.
 import dataclasses
 import json
 import re
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Self
 
@@ -29,6 +30,9 @@ from .time_zones import TRANSITIONS_BYTES_MAX, TimeZone
 FIELD_BYTES_MAX = 1_024
 RESOLVED_FIELD_BYTES_MAX = FIELD_BYTES_MAX + TRANSITIONS_BYTES_MAX
 EARLIER_NAMES_MAX = 8
+
+NO_VALUE = re.compile(r'null|(\{"[^"]*": ?)*\{\}+')
+"""Defaults that give no value. A collection sends an empty object for a default that only its model can compute."""
 
 _UNTIL_COLON = re.compile(r"(?:[^:\\]|\\.?)*", re.DOTALL)
 _OPTION = re.compile(rf":(?:zone|(?:({PATH.pattern}?)\.)??(was|default))=")
@@ -243,6 +247,14 @@ def _split_json(text: str) -> tuple[str, str]:
 
 def invalid_definition(message: str) -> InvalidRequest:
     return InvalidRequest(Reason.INDEX_DEFINITION_INVALID, message)
+
+
+def order_readings(fields: Sequence[IndexField], places: Iterable[int]) -> list[str]:
+    """The `QueryResponse.order_readings` for some of an index's fields.
+
+    A plain first field misplaces no record, because the index serves only filters that need a value in it.
+    """
+    return [str(replace(fields[at], zone=None)) for at in places if at or fields[at].has_substitutes]
 
 
 def own_path(field: IndexField) -> Path:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, TypedDict
 
 import pytest
 from model.cluster import client_of
-from pydantic import AfterValidator, BaseModel, Field, create_model
+from pydantic import AfterValidator, BaseModel, Field, PlainSerializer, create_model
 from support.virtual_time import virtual_time
 
 from ringhold import (
@@ -505,20 +505,42 @@ async def test_an_update_returns_and_indexes_the_object_that_it_has_stored():
         assert await keys_of(doors.find("by", "ann")) == b"1"
 
 
+@pytest.mark.filterwarnings("ignore:.*which is slow")
+@pytest.mark.parametrize(
+    ("kind", "default", "selected", "other"),
+    [
+        (datetime, NOON.replace(tzinfo=None), "2026-01-01T12:00:00", "2027-01-01T12:00:00"),
+        (str, "x" * 1_020, "x" * 1_020, "y"),
+        (Annotated[int, PlainSerializer(int)], 7, 7, 8),
+    ],
+    ids=["time without a zone", "too long", "serializer"],
+)
 @virtual_time
-async def test_an_index_without_the_default_gives_no_wrong_order():
-    """Only a record that lacks the field, and matches the filter, stops the query."""
+async def test_a_default_that_no_index_can_have_is_not_missed(kind, default, selected, other):
+    """A lookup that can't select the default needs no check."""
     async with client_of(1) as client:
-        doors = view_of(client, Door)
-        await client.set_many({"v/1": '{"width": 2, "state": "ajar"}', "v/2": '{"width": 3}'})
-        await client.create_index("plain", prefix="v/", fields=["width", "state"])
-        assert await keys_of(doors.query({"width": 2}, order_by="state", limit=1)) == b"1"
-        await client.set("v/2", '{"width": 2}')
-        for order in ("state", "-state"):
-            with pytest.raises(InvalidRequest, match=r"lacks the default of Door\.state"):
-                await keys_of(doors.query({"width": 2}, order_by=order, limit=1))
-        await doors.rebuild_index("plain", fields=["width", "state"])
-        assert await keys_of(doors.query({"width": 2}, order_by="-state", limit=1)) == b"2"
+        things = view_of(client, create_model("Thing", it=(kind, default)))
+        await client.create_index("plain", prefix="v/", fields=["it"])
+        await client.set_many({"v/1": json.dumps({"it": selected}), "v/2": json.dumps({"it": other})})
+        assert await keys_of(things.find("plain", selected)) == b"1"
+        await client.set("v/3", "{}")
+        with pytest.raises(InvalidRequest, match=r"lacks the default of Thing\.it"):
+            await keys_of(things.find("plain", selected))
+        assert sorted(await keys_of(things.query({"it": default}))) == sorted(b"13")
+        assert await keys_of(things.find("plain", other)) == b"2"
+
+
+@pytest.mark.filterwarnings("ignore:.*which is slow")
+@virtual_time
+async def test_a_generated_default_stops_only_the_lookup_that_selects_it():
+    async with client_of(1) as client:
+        things = view_of(client, create_model("Thing", it=(str, Field(default_factory="new".upper))))
+        await things.create_index("own", fields=["it"])
+        await client.set_many({"v/1": '{"it": "old"}', "v/2": "{}"})
+        assert await keys_of(things.find("own", "old")) == b"1"
+        with pytest.raises(InvalidRequest, match="misses the record 'v/2'"):
+            await keys_of(things.find("own", "NEW"))
+        assert await keys_of(things.query({"it": "NEW"})) == b"2"
 
 
 class Note(TypedDict):

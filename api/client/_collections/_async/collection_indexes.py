@@ -10,11 +10,17 @@ from ringhold.api.errors import (
     AccessDenied,
     ChangeRefused,
     Conflict,
+    InvalidRequest,
     Reason,
     Unsupported,
     format_key,
 )
+from ringhold.api.proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from ringhold.core.language.arguments import Duration, check_bool, check_index_name, check_str
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.filters.python_patterns import without_dialects
+from ringhold.core.language.indexes.index_fields import order_readings
 from ringhold.core.wire.declared_indexes import (
     MAY_BE_READY,
     DeclaredIndex,
@@ -28,10 +34,13 @@ from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
 
 from ..._async import timers
 from ..._async.paging import PAUSE_S_MAX, PAUSES_S, index_listing
+from ..._async.queries import source_of
 from ..._async.sampler import AsyncSampler
 from ..._async.sender import AsyncSender, sender_of
 from ..._core.application_warnings import warn_application
 from ..._core.model_mismatch import ModelMismatch
+from ..._core.outside_calls import running
+from ..._core.query_pages import choice_in_token
 from ..._core.wire import CheckedTuple
 from ..._core.zone_advice import with_model_remedy
 from ..._transport.channels import now_s
@@ -39,10 +48,13 @@ from ...results import Match, Record
 from ..checks import RecordChecker, check_before_write, check_key_types, derived_values, misplacement
 from ..indexes.declarations import check_constraints, indexes_of_model
 from ..indexes.definitions import REBUILD, ModelIndex
+from ..indexes.misplaced_records import Misplacement, misplacements
 from ..indexes.times import ZonedField, gaps_in_order, has_naive_times, ordering_times
-from ..queries.filters import text_of
+from ..queries.conditions import decoded_filter
+from ..queries.filters import all_of, text_of
 from ..queries.selections import PlannedSelection, indexed_fields
 from ..schema.clock_gaps import SKIPPED, has_gaps
+from ..schema.descriptors import Written
 from ..schema.models import suggestion
 from ..schema.shards import TAGGED, CollectionKeys, ShardedKeys, apparent_shard_key
 
@@ -222,8 +234,46 @@ class AsyncCollectionIndexes:
     async def repeat_probes(self, chosen: PlannedSelection, timeout: Duration | None, *, writes: bool) -> None:
         """Raises if a record that a view's index misreads was stored between its probes and the end of the call."""
 
-    async def check_order_of_index(self, chosen: PlannedSelection, timeout: Duration | None) -> None:
-        """Raises if a view's index that may give the order has a matching record in the wrong place."""
+    async def misplacements_in(
+        self, page: QueryResponse, selection: PlannedSelection, timeout: Duration | None
+    ) -> list[Misplacement]:
+        """Returns the kinds of records that the index which has ordered a first page would misplace.
+
+        A gateway of 0.12.0 reports no readings, so until the upgrade is completed they come from the listing.
+        """
+        readings = list(page.order_readings)
+        if not readings and self.may_have_earlier_clients():
+            await self.list_if_due(timeout)
+            recent, read_by = self._sender.recent_indexes, choice_in_token(page.first_page_token)
+            if read_by is not None and not recent.covers(read_by):
+                await self.list_now(timeout)
+                recent.note_covered(read_by)
+            for index in self._undeclared_among(recent.indexes):
+                if read_by != 0 and selection.prefix.startswith(index.prefix):
+                    readings += order_readings(fields := definition_of(index).fields, range(len(fields)))
+        return misplacements(self._keys.model, selection.order, readings)
+
+    async def has_match(self, request: QueryRequest, condition: Written, *, timeout: Duration | None) -> bool:
+        """Whether a match of an ordered query meets a further condition. True if the nodes can't tell."""
+        criteria = request.criteria
+        try:
+            text = text_of(all_of([dict(decoded_filter(criteria.filter or "{}")), condition]))
+            if any(parse_filter(without_dialects(text)).matches(it.value) for it in request.own_writes if it.value):
+                return True
+            with running(None):  # the probe is no part of a transaction
+                found = self._client.query(
+                    text,
+                    prefix=criteria.prefix,
+                    order_by=list(request.order_by),  # so that the same index serves
+                    hash_tag=criteria.hash_tag or None,
+                    allow_scan=criteria.allow_scan,
+                    consistency="stale" if request.consistency == CONSISTENCY_STALE else "linearizable",
+                    timeout=timeout,
+                )
+                source_of(found).request.sort_fields[:] = request.sort_fields
+                return await found.first() is not None
+        except InvalidRequest:  # such as a filter that has become too large
+            return True
 
     def for_earlier_token(self, selection: PlannedSelection) -> PlannedSelection:
         """Returns the selection as 0.12.0 translates it for the recently listed indexes."""

@@ -7,7 +7,7 @@ query has three fallbacks, in this order:
 
 1. When the query is created, `ModelSource` checks that its page token belongs to it.
 2. For the first request, `run_planned` finds a filter that an index serves, or begins with that of the token.
-3. For each of those filters, `PlannedPages` finds an order that the nodes accept.
+3. For each of those filters, `PlannedPages` finds an order that the nodes accept and that is the model's.
 
 *Planned* in these names marks a call that names no index. This is all client code, and no part of the nodes' planner.
 """
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
-from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from ringhold.core.language.arguments import Duration, to_ttl_ms
 
 from ..._blocking.queries import Query, first_result, source_of
@@ -337,6 +337,7 @@ class PlannedPages:
         self._accepted: PlannedSelection | None = None  # the translation whose filter the nodes have accepted
         self._filter = ""  # that filter
         self._is_unconverted = False  # whether the accepted order is the fallback of `_in_order`
+        self._is_exact = False  # whether it is that of `_in_order_of_model`
 
     def index_use(self) -> IndexUse | None:
         """That of the translation to which the present page token belongs, if it is known."""
@@ -354,10 +355,7 @@ class PlannedPages:
             return with_filter(self._accepted)
         # After a rebuild of an assumed index, the same filter is accepted with the new id.
         first = self._accepted or self._continued
-        answer = run_planned(self._indexes, self._selection, with_filter, self._timeout, first=first)
-        if first is None and self._accepted is not None and request.order_by:
-            self._indexes.check_order_of_index(self._accepted, self._timeout)
-        return answer
+        return run_planned(self._indexes, self._selection, with_filter, self._timeout, first=first)
 
     def _with_filter(
         self, send: Send, request: QueryRequest, accept: Callable[..., Any], chosen: PlannedSelection
@@ -376,7 +374,7 @@ class PlannedPages:
         if sent.order_by:
             sent.sort_fields[:] = selection.order.sort_fields
         try:
-            page = self._in_order(send, sent, advised if sent.order_by else accept)
+            page = self._in_order_of_model(send, sent, advised) if sent.order_by else send(sent, accept)
         except Conflict as error:
             if error.reason != Reason.RECORD_NOT_SORTABLE:
                 raise
@@ -387,10 +385,51 @@ class PlannedPages:
     def _filter_of(self, chosen: PlannedSelection, request: QueryRequest) -> str:
         return str(request.criteria.filter if chosen is self._selection else chosen.criteria()["filter"])
 
+    def _in_order_of_model(self, send: Send, request: QueryRequest, accept: Callable[..., Any]) -> Any:
+        """Sends the request. If the index that has given the order misplaces a match, has the nodes sort instead."""
+        order, pages, refusal = self._selection.order, [], None
+
+        def noted(page: QueryResponse, *merged: Any) -> Any:
+            pages.append(page)
+            return accept(page, *merged)
+
+        if not self._is_exact:
+            try:
+                answer = self._in_order(send, request, noted)
+            except InvalidRequest as error:
+                if error.reason != Reason.BAD_PAGE_TOKEN:
+                    raise
+                refusal = error  # the token may be of such a sort
+            else:
+                if request.page_token or not self._misplaces_match(request, pages[-1]):
+                    return answer
+        exact = copy_message(request)
+        exact.order_by[:] = order.exact
+        try:
+            answer = send(exact, accept)
+        except InvalidRequest as error:
+            if refusal is not None and error.reason in (Reason.BAD_PAGE_TOKEN, Reason.QUERY_INVALID):
+                raise refusal from None
+            raise
+        self._is_exact, self._is_unconverted = True, False
+        return answer
+
+    def _misplaces_match(self, request: QueryRequest, page: QueryResponse) -> bool:
+        """Whether the index of a first page has a match elsewhere than its object belongs (misplaced_records.py)."""
+        has_match = partial(self._indexes.has_match, request, timeout=self._timeout)
+        for each in self._indexes.misplacements_in(page, self._selection, self._timeout):
+            if has_match(each.records):
+                for lower in each.matters_beside:
+                    if has_match(lower):
+                        return True
+                if not each.matters_beside:
+                    return True
+        return False
+
     def _in_order(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
         """Sends the request. If its order is refused, tries an index that has the fields without their conversions."""
         order = self._selection.order
-        if not (request.order_by and order.may_be_unconverted):
+        if not order.may_be_unconverted:
             return send(request, accept)
         unconverted = copy_message(request)
         unconverted.order_by[:] = order.unconverted

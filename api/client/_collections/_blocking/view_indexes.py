@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ringhold.api.errors import Incomplete, InvalidRequest, Reason, RingholdError
+from ringhold.api.errors import Incomplete, InvalidRequest, Reason, RingholdError, format_key
 from ringhold.core.language.arguments import Duration, NoDefault
 from ringhold.core.language.indexes.conversions import convert_text
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
@@ -26,11 +26,13 @@ from ...operations import Between, StartsWith
 from ...results import Record, ValueCount
 from ..indexes.definitions import NUMBERS
 from ..indexes.indexed_parts import paths_without_none, tested_paths
+from ..indexes.lost_defaults import LostDefault, lost_defaults
 from ..indexes.partial_indexes import PartialFilters
 from ..indexes.plain_indexes import (
     PlainField,
     filter_of_lookup,
     left_out_by_filter,
+    meant_by_lookup,
     misread_text,
     plain_fields,
     plain_fields_of_filter,
@@ -38,14 +40,17 @@ from ..indexes.plain_indexes import (
 )
 from ..queries.conditions import decoded_filter
 from ..queries.filters import all_of, text_of
-from ..queries.selections import PlannedSelection, Probe, for_indexes, indexed_fields
+from ..queries.selections import LOAD_ERRORS, PlannedSelection, Probe, for_indexes, indexed_fields
 from ..schema.descriptors import Written
+from ..schema.loading import load_model
 from .collection_indexes import CollectionIndexes
 from .collection_queries import stored_query
 from .index_lookups import IsMeant, Lookup
 
 PROBED_RECORDS_MAX = 100_000
 """A probe that no index serves gives up after so many records, because each call repeats it."""
+
+STORE_DEFAULTS = "Store the field in each record, as migrate() of a collection does"
 
 
 class NeedsScan(Exception):
@@ -59,11 +64,17 @@ class ViewIndexes(CollectionIndexes):
     def _served(
         self, selection: PlannedSelection, listed: Sequence[DeclaredIndex], timeout: Duration | None
     ) -> PlannedSelection:
-        """Also uses the plain fields whose probes an index serves. Another index may save the call a scan."""
+        """Also uses the plain fields whose probes an index serves. Another index may save the call a scan.
+
+        The filter does not show a default that no index can have, so the probe for that can't wait for a refusal.
+        """
         chosen = super()._served(selection, listed, timeout)
         as_written: list[str] = []
         passed = []
         for index in (each for each in listed if each.id in chosen.assumed_indexes):
+            if problem := self._missed_default(index, chosen.given, timeout):
+                warn_application(f"the query reads all records, which is slow, because {problem}")
+                return selection.translated_for(replace(selection.index_use, scans=True))
             for plain in self._tested_in(index, chosen):
                 if plain.field.path not in as_written and self._differs_as_written(plain, chosen.given):
                     with suppress(NeedsScan):
@@ -112,25 +123,6 @@ class ViewIndexes(CollectionIndexes):
             if problem:
                 raise left_out(problem) if writes else InvalidRequest(Reason.INDEX_NEEDED, problem)
 
-    def check_order_of_index(self, chosen: PlannedSelection, timeout: Duration | None) -> None:
-        """The nodes may take the order from a later field of a plain index, which has a missing field as null.
-
-        The results don't show that, because a misplaced record may lie beyond the limit.
-        """
-        model, order = self._keys.model, chosen.order.paths
-        if not order or not (chosen.given or order[1:]):
-            return
-        self.list_if_due(timeout)
-        known = {*tested_paths(chosen.given), *order}
-        for index in self._undeclared_among(self._sender.recent_indexes.indexes):
-            paths = [each and each.path for each in indexed_fields(model, index)]
-            for plain in plain_fields(model, definition_of(index).fields):
-                may_give_order = plain.field.path in order and known.issuperset(paths[: plain.position])
-                if plain.position and may_give_order and (probe := plain.out_of_order()):
-                    probe = all_of([dict(decoded_filter(chosen.criteria()["filter"])), probe])
-                    if problem := self.misreading(index, [(probe, plain.lack(is_spelling=False))], timeout):
-                        raise InvalidRequest(Reason.INDEX_NEEDED, problem)
-
     def _tested_in(self, index: DeclaredIndex, chosen: PlannedSelection) -> list[PlainField]:
         model, definition = self._keys.model, definition_of(index)
         fields = [*plain_fields(model, definition.fields), *plain_fields_of_filter(model, definition)]
@@ -175,6 +167,8 @@ class ViewIndexes(CollectionIndexes):
         """Raises InvalidRequest if the index misreads a record for this selection of its leading fields."""
         model, definition = self._keys.model, definition_of(index)
         probes = [(left_out_by_filter(model, definition), "the model's defaults or names in its filter")]
+        if problem := self._missed_default(index, meant_by_lookup(model, definition, selection), timeout):
+            raise InvalidRequest(Reason.INDEX_NEEDED, problem)
         if fields := [each for each in plain_fields(model, definition.fields) if each.position < len(selection)]:
             given = filter_of_lookup(model, definition, selection)
             for at, plain in enumerate(fields):
@@ -187,6 +181,46 @@ class ViewIndexes(CollectionIndexes):
                     probes.append((self._for_index(probe, index, plain, given, earlier), lack))
         if problem := self.misreading(index, probes, timeout):
             raise InvalidRequest(Reason.INDEX_NEEDED, problem)
+
+    def _missed_default(self, index: DeclaredIndex, given: Mapping[str, Any], timeout: Duration | None) -> str | None:
+        """Explains the first record that the filter may select by a default that no index can have."""
+        for lost in lost_defaults(self._keys.model, definition_of(index).fields):
+            if lost.field.path not in tested_paths(given) or (lost.shown and not lost.may_select(given, lost.shown)):
+                continue
+            lack = f"index {index.name!r} lacks the default of {lost.field.label}, which no index can have"
+            if (key := self._first_selected(index, lost, given, lack, timeout)) is not None:
+                return f"{lack}, and so misses the record {format_key(key)}. {STORE_DEFAULTS}"
+        return None
+
+    def _first_selected(
+        self, index: DeclaredIndex, lost: LostDefault, given: Mapping[str, Any], lack: str, timeout: Duration | None
+    ) -> bytes | None:
+        """Scans for the records that lack the field.
+
+        Any call may select a generated default, and the model always stores one. So if no record lacks it, the client
+        remembers that, and it accepts a check that has ended at the limit (P21's exception).
+        """
+        history = self._sender.check_history
+        subject = ("lost default", index.id, self._keys.indexed_prefix, str(lost.probe), self.routing.get("hash_tag"))
+        if lost.shown is None and subject in history.passed:
+            return None
+        has_found = False
+        with running(None):
+            found = self._query(index, lost.probe, timeout=timeout, allow_scan=True)
+            while found.examined <= PROBED_RECORDS_MAX and (page := found._next_page()) is not None:
+                has_found |= bool(page)
+                for record in page:
+                    with suppress(*LOAD_ERRORS):  # no call selects a record that does not load by its default
+                        if lost.may_select(given, load_model(lost.model, record.value, record.key)):
+                            return record.key
+        if lost.shown is None and not has_found:
+            history.note_passed(subject)
+        elif lost.shown is not None and found.examined > PROBED_RECORDS_MAX:
+            problem = f"{lack}, and there are too many records to check them all"
+            raise InvalidRequest(Reason.INDEX_NEEDED, f"{problem}. {STORE_DEFAULTS}, and remove the default")
+        else:
+            warn_application(f"{lack}, so each such call first checks all records, which is slow. {STORE_DEFAULTS}")
+        return None
 
     def misreading(
         self, index: DeclaredIndex, probes: Sequence[tuple[Written | None, str]], timeout: Duration | None

@@ -4,7 +4,7 @@ An index of the client or of 0.12.0 is *plain*: it lacks the model's defaults, e
 right for a call if no record depends on them. A *probe* is a filter for those records, which the call runs first.
 Filters that are `given` have the names of Python. Where a probe looks depends on what the index lacks:
 
-* a default: at all records, but only if the call selects the default;
+* a default: at all records, but only if the call selects the default (see also lost_defaults.py);
 * the other names of a field with an alias, or `:number` for a Decimal: at all records;
 * `:number` for an int or float of a pydantic model: in the index, for text;
 * `:uuid`, `:date` or `:datetime`: in the index, for other spellings, such as upper case.
@@ -25,7 +25,7 @@ from typing import Any
 from ringhold.api.errors import InvalidRequest, format_key
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import IndexField, own_path
 
 from ..._core.model_mismatch import ModelMismatch
 from ...operations import AnyOf, Between, StartsWith
@@ -77,19 +77,8 @@ class PlainField:
             return _difference(for_indexes(self.model, given, [field.path]), by_name)
         if read.path != self.whole.path:
             return {"$or": [{read.path: PRESENT}, {field.stored: PRESENT}, {field.stored: None}]}
-        return self._with_substitute()  # it has the defaults or names of another model
-
-    def out_of_order(self) -> Written | None:
-        """The probe for the records that the index has in another place than their objects belong."""
-        if self.read.steps == self.whole.steps or self.read.path != self.field.stored:
-            return None
-        # An index without defaults has these records as null, where it finds them without reading the others.
-        return all_of([self._with_substitute(), {} if self.read.has_substitutes else {self.read.path: None}])
-
-    def _with_substitute(self) -> Written:
-        """The records that lack a name for which the index and the model have different substitutes."""
-        field, steps = self.field, zip(self.read.steps, self.whole.steps, strict=True)
-        depths = [at for at, (its, own) in enumerate(steps) if its != own]
+        # It has the defaults or names of another model.
+        depths = [at for at, (its, own) in enumerate(zip(read.steps, self.whole.steps, strict=True)) if its != own]
         return {"$or": [each for at in depths for each in field.without(at, field.steps[at].names[:1])]}
 
     def spelled_otherwise(self, given: Mapping[str, Any]) -> Written | None:
@@ -191,15 +180,26 @@ def misread_text(model: type, index: IndexDefinition, lack: str, key: bytes) -> 
     return f"index {index.name!r} lacks {lack}, and so misreads the record {format_key(key)}. {remedy(model, index)}"
 
 
-def filter_of_lookup(model: type, index: IndexDefinition, selection: Sequence[Any]) -> dict[str, Any]:
-    """A filter that selects at least what a lookup means. It takes any value where no operators say the same."""
+def meant_by_lookup(model: type, index: IndexDefinition, selection: Sequence[Any]) -> dict[str, Any]:
+    """A filter on objects that selects at least what a lookup means. It may have no translation."""
     given: dict[str, Any] = {}
     for read, selected in zip(index.fields, selection, strict=False):
-        if field := field_at(model, tuple(step.member_names[0] for step in read.steps)):
+        if field := field_at(model, own_path(read)):
             given[field.path] = ANY_VALUE
-            with suppress(ModelMismatch, InvalidRequest, TypeError, ValueError):
-                text_of(for_indexes(model, exact := {field.path: _operators(selected)}, [field.path]))
-                given |= {} if (read.is_caseless or read.is_words) and selected is not None else exact
+            if selected is None or not (read.is_caseless or read.is_words):
+                with suppress(ValueError):  # bytes that are no text
+                    given[field.path] = _operators(selected)
+    return given
+
+
+def filter_of_lookup(model: type, index: IndexDefinition, selection: Sequence[Any]) -> dict[str, Any]:
+    """Like `meant_by_lookup`, but it takes any value where the nodes have no operators that say the same."""
+    given: dict[str, Any] = {}
+    for path, operators in meant_by_lookup(model, index, selection).items():
+        given[path] = ANY_VALUE
+        with suppress(ModelMismatch, InvalidRequest, TypeError, ValueError):
+            text_of(for_indexes(model, {path: operators}, [path]))
+            given[path] = operators
     return given
 
 

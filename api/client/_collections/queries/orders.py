@@ -99,6 +99,18 @@ class ModelOrder:
         """Whether an index without the conversions of `stored` can serve in place of one with them."""
         return self._is_ordered_as_stored and self.unconverted != self.stored
 
+    @property
+    def exact(self) -> list[str]:
+        """The order for which the nodes sort, unless an index reads each field just as the model does.
+
+        An index must have the very defaults and earlier names that an order names, so each field names some.
+        """
+        pairs = zip(self.stored, self.sort_fields, strict=True)
+        return [
+            stored[0] + field + ("" if IndexField.parse(field).has_substitutes else ":default=null")
+            for stored, field in pairs
+        ]
+
     def check_next(self, value: Any, key: bytes) -> None:
         """Raises ModelMismatch if the object of a result belongs before that of the last one."""
         if not self._checked:

@@ -79,7 +79,7 @@ class OwnWrite(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class QueryResponse(_message.Message):
-    __slots__ = ("records", "count", "next_page_token", "previous_page_token", "examined", "explanation", "topology_epoch", "stale", "behind_ms", "inexact", "skipped", "read_token", "last_ticket", "examined_keys", "stored", "first_page_token", "walked", "share", "offers_shares", "claims", "join_offer", "warnings")
+    __slots__ = ("records", "count", "next_page_token", "previous_page_token", "examined", "explanation", "topology_epoch", "stale", "behind_ms", "inexact", "skipped", "read_token", "last_ticket", "examined_keys", "stored", "first_page_token", "walked", "share", "offers_shares", "claims", "join_offer", "warnings", "order_readings")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -102,6 +102,7 @@ class QueryResponse(_message.Message):
     CLAIMS_FIELD_NUMBER: _ClassVar[int]
     JOIN_OFFER_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    ORDER_READINGS_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[_kv_pb2.Record]
     count: int
     next_page_token: bytes
@@ -124,7 +125,8 @@ class QueryResponse(_message.Message):
     claims: _kv_pb2.IndexClaims
     join_offer: bytes
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., inexact: bool = ..., skipped: _Optional[int] = ..., read_token: _Optional[bytes] = ..., last_ticket: _Optional[int] = ..., examined_keys: _Optional[_Iterable[bytes]] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[_kv_pb2.WalkedKeys, _Mapping]] = ..., share: _Optional[_Union[_kv_pb2.PageShare, _Mapping]] = ..., offers_shares: bool = ..., claims: _Optional[_Union[_kv_pb2.IndexClaims, _Mapping]] = ..., join_offer: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    order_readings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., inexact: bool = ..., skipped: _Optional[int] = ..., read_token: _Optional[bytes] = ..., last_ticket: _Optional[int] = ..., examined_keys: _Optional[_Iterable[bytes]] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[_kv_pb2.WalkedKeys, _Mapping]] = ..., share: _Optional[_Union[_kv_pb2.PageShare, _Mapping]] = ..., offers_shares: bool = ..., claims: _Optional[_Union[_kv_pb2.IndexClaims, _Mapping]] = ..., join_offer: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ..., order_readings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AggregateRequest(_message.Message):
     __slots__ = ("criteria", "aggregation", "page_token", "merges_rivals")

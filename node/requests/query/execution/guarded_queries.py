@@ -269,6 +269,8 @@ class GuardedQueries:
             read_token=encode_read_token(read), examined=examination.examined, topology_epoch=asked.topology.epoch
         )
         response.examined_keys.extend(examination.first_keys())
+        if request.sort_fields:
+            response.order_readings[:] = planned.readings_of(asked.order)
         if request.explain:
             response.explanation.SetInParent()
             response.explanation.index = definition_of(examination.source, planned).name if read.index else ""

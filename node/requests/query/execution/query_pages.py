@@ -189,7 +189,11 @@ class QueryService:
         plans = self._planner.for_criteria(criteria, context.topology, context.deadline, context.user, preferences)
         while True:
             try:
-                return await self._answer(call, await plans.next())
+                planned = await plans.next()
+                response = await self._answer(call, planned)
+                if call.request.sort_fields and not call.request.page_token:
+                    response.order_readings[:] = planned.readings_of(preferences.order)
+                return response
             except (CatalogDiffers, RingholdError) as error:  # the gateway's catalog of indexes may be outdated
                 await plans.revise(error)
 

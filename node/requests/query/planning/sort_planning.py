@@ -8,7 +8,6 @@ The gateway itself sorts the records of several unique values, because only a cl
 that takes several reads, it starts again when it meets a record twice or a key walk finds one that it lacks (P4).
 """
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -17,7 +16,7 @@ from ringhold.api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ringhold.api.limits import Limits
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import NO_VALUE, IndexField
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.page_token import invalid_token
 from ringhold.node.state.statemachine.query_spec import SortIndex, Sorting
@@ -25,10 +24,6 @@ from ringhold.node.state.statemachine.query_spec import SortIndex, Sorting
 from .field_bounds import Scope, values_of
 from .index_choice import Order, has_own_filter, is_sorted_by
 from .plans import KnownIndex
-
-_NO_VALUE = re.compile(r'null|(\{"[^"]*": ?)*\{\}+')
-"""Defaults that give no value. A collection sends an empty object for a default that only its model can compute."""
-
 
 AS_WRITTEN = 0
 """The entry of `read_by` for a field that is not read like any index."""
@@ -181,4 +176,4 @@ def reads_alike(field: IndexField, indexed: IndexField) -> bool:
     if [step.member_names for step in field.steps] != [step.member_names for step in indexed.steps]:
         return False
     defaults = [step.default or "null" for step in (*field.steps, *indexed.steps)]
-    return field.steps == indexed.steps or all(map(_NO_VALUE.fullmatch, defaults))
+    return field.steps == indexed.steps or all(map(NO_VALUE.fullmatch, defaults))
