@@ -218,7 +218,7 @@ def unreachable_lines(status: "ClusterStatus") -> "Iterator[Text]":
             errors[place] = errors.get(place) or peer.error
     for place, error in errors.items():
         names, node = ", ".join(missed[place]), " at ".join(place)
-        line = f"{names} can't connect to {node}: {error}" if error else f"{node} has not connected to {names}"
+        line = f"{names} can't connect to {node}: {error}" if error else f"{node} is not connected to {names}"
         yield styled(line, "yellow")
 
 

@@ -119,7 +119,7 @@ async def test_status_names_the_nodes_without_a_connection() -> None:
         ]
         cluster.nodes["b"].describe = missing("b", "")  # type: ignore[method-assign]
         assert [str(line) for line in unreachable_lines(await status(cluster))] == [
-            "name-c at c:1 has not connected to name-a, name-b"
+            "name-c at c:1 is not connected to name-a, name-b"
         ]
 
 
