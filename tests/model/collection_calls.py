@@ -336,6 +336,9 @@ class Trial:
                 await self.records.migrate()
             except MigrationFailed:
                 return False
+            present = await self._present()
+            if any(b"0.10000000000000001" in present[self._key(it.key)] for it in await self.records.check()):
+                return False  # without a function, `migrate` keeps the digits that a float does not hold
         self.stored = await self._present()
         self.objects = {key: load_model(self.model, text) for key, text in self.stored.items()}
         return True
