@@ -48,6 +48,7 @@ class ViewTrial(Trial):
     async def run(self, rounds: int) -> None:
         with warnings.catch_warnings():
             warnings.filterwarnings("ignore", ".*which is slow", RingholdWarning)
+            warnings.filterwarnings("ignore", ".*got no entries", RingholdWarning)  # each drawn value may be None
             await super().run(rounds)
 
     def _calls_with_indexes(self) -> list[Any]:
