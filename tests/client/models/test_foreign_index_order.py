@@ -8,9 +8,11 @@ from model.cluster import client_of
 from pydantic import AliasChoices, BaseModel, Field
 from support.virtual_time import virtual_time
 
-from ringhold import Codec, InvalidRequest, ModelMismatch
+from ringhold import Codec, Index, InvalidRequest, ModelMismatch
 from ringhold.api.client._async.sender import sender_of
 from ringhold.api.client._collections._async.collection_indexes import AsyncCollectionIndexes
+from ringhold.api.client._collections.indexes.misplaced_records import misplacements
+from ringhold.api.client._collections.queries.orders import ModelOrder
 from ringhold.node.requests.query.planning.criteria_planning import QueryPlan
 
 
@@ -118,6 +120,33 @@ async def test_the_index_serves_more_records_than_a_sort_unless_it_misplaces_one
             await keys_of(doors.query({"g": "g"}, order_by="s", limit=1))
 
 
+@dataclass
+class Declared(Door):
+    __indexes__ = (Index("own", "s"),)
+
+
+@virtual_time
+async def test_an_order_of_a_declared_index_takes_no_listing_or_probe_during_an_upgrade(monkeypatch):
+    monkeypatch.setattr(QueryPlan, "readings_of", lambda *_: [])
+    monkeypatch.setattr(AsyncCollectionIndexes, "may_have_earlier_clients", lambda _: True)
+    async with client_of(1) as client:
+        doors = collection(client, Declared)
+        await store(client, {"s": "a"}, {})
+        await client.create_index("plain", prefix="d/", fields=["g", "s"])
+        await doors.ensure_indexes()
+        recent, probes = sender_of(client).recent_indexes, []
+
+        async def note_probe(_self, _request, condition, timeout):
+            probes.append(condition)
+
+        monkeypatch.setattr(AsyncCollectionIndexes, "has_match", note_probe)
+        assert await keys_of(doors.query(order_by="s", limit=1)) == b"1"
+        assert recent.indexes == ()
+        recent.indexes = tuple(await client.list_indexes())
+        assert await keys_of(doors.query(order_by="s", limit=1)) == b"1"
+        assert probes == []
+
+
 class Generated(BaseModel):
     g: str
     s: str = Field(default_factory="M".lower)
@@ -133,3 +162,15 @@ async def test_a_match_that_relies_on_a_default_factory_is_refused_as_in_a_sort(
         await store(client, {"s": "a"}, {})
         with pytest.raises(ModelMismatch, match="can't sort 'd/2'"):
             await keys_of(doors.query({"g": "g"}, order_by="s", limit=1))
+
+
+class Folded(Generated):
+    __indexes__ = (Index("own", "g", "s:caseless"),)
+
+
+def test_a_default_factory_takes_no_probe_in_a_declared_caseless_index():
+    def probes_of(model):
+        return misplacements(model, ModelOrder(model=model, order_by="s:caseless"), ["s:caseless"])
+
+    assert probes_of(Generated)
+    assert not probes_of(Folded)

@@ -240,19 +240,26 @@ class CollectionIndexes:
     ) -> list[Misplacement]:
         """Returns the kinds of records that the index which has ordered a first page would misplace.
 
-        A gateway of 0.12.0 reports no readings, so until the upgrade is completed they come from the listing.
+        A gateway of 0.12.0 reports no readings, so until the upgrade is completed they come from the listing. A listing
+        needs all partitions, so it is not renewed for an order that the model's own indexes have.
         """
         readings = list(page.order_readings)
         if not readings and self.may_have_earlier_clients():
-            self.list_if_due(timeout)
             recent, read_by = self._sender.recent_indexes, choice_in_token(page.first_page_token)
-            if read_by is not None and not recent.covers(read_by):
-                self.list_now(timeout)
-                recent.note_covered(read_by)
-            for index in self._undeclared_among(recent.indexes):
+            if read_by != 0 and not self._declares(selection.order.paths):
+                self.list_if_due(timeout)
+                if read_by is not None and not recent.covers(read_by):
+                    self.list_now(timeout)
+                    recent.note_covered(read_by)
+            named = [each for each in recent.indexes if each.id == read_by]
+            for index in self._undeclared_among(named or recent.indexes):
                 if read_by != 0 and selection.prefix.startswith(index.prefix):
                     readings += order_readings(fields := definition_of(index).fields, range(len(fields)))
         return misplacements(self._keys.model, selection.order, readings)
+
+    def _declares(self, paths: Iterable[str]) -> bool:
+        """Whether each of these fields is in an index of the model."""
+        return all(any(path in index.fields for index in self._indexes.values()) for path in paths)
 
     def has_match(self, request: QueryRequest, condition: Written, *, timeout: Duration | None) -> bool:
         """Whether a match of an ordered query meets a further condition. True if the nodes can't tell."""
@@ -295,7 +302,7 @@ class CollectionIndexes:
         model = self._keys.model
         times = selection.order.times
         found = [each for index in self._indexes.values() for each in ordering_times(model, index, None)]
-        if not all(any(each.path in index.fields for index in self._indexes.values()) for each in times):
+        if not self._declares(each.path for each in times):
             self.with_recent(selection, timeout)
             recent = self._sender.recent_indexes
             if not recent.covers(read_by) and has_naive_times(times, page):
@@ -310,7 +317,7 @@ class CollectionIndexes:
     def has_unconverted(self, selection: PlannedSelection, timeout: Duration | None) -> bool:
         """Whether an index that the model does not declare has a field of the order without its conversion."""
         order = selection.order
-        if all(any(path in index.fields for index in self._indexes.values()) for path in order.paths):
+        if self._declares(order.paths):
             return False  # the model's own indexes convert, and most queries need no listing
         self.with_recent(selection, timeout)
         # The fields that the order converts, without their conversions and leading signs.

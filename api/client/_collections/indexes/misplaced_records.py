@@ -16,6 +16,7 @@ from ringhold.core.language.indexes.index_fields import NO_VALUE, IndexField, Pa
 from ..queries.filters import Translation, all_of
 from ..queries.orders import ModelOrder
 from ..schema.descriptors import PATHS_CACHED_MAX, PRESENT, FieldDescriptor, Written, descriptor_of
+from .definitions import CASELESS
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +64,8 @@ def _of_field(model: type, path: str, sort_field: str, reading: str, *, is_last:
 
 def _is_unchecked(model: type, field: FieldDescriptor) -> bool:
     """Whether a factory or a serializer hides the default, and `ensure_indexes` looks for no record that needs it."""
-    is_declared = any(field.path in each._unsigned_fields for each in getattr(model, "__indexes__", ()))
+    declared = [text for each in getattr(model, "__indexes__", ()) for text in each._unsigned_fields]
+    is_declared = field.path in declared or field.path + CASELESS in declared
     return field.has_computed_default and not (field.is_read_by_code or is_declared)
 
 
