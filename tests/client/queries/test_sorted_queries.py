@@ -119,13 +119,13 @@ async def test_a_gateway_learns_the_index_by_which_a_token_sorts(monkeypatch):
         query = partial(client.query, prefix="r/", order_by="p")
         begun = query(limit=1)
         assert await keys_of(begun) == [b"r/2"]
-        run_criteria = Planner.run_criteria
+        for_criteria = Planner.for_criteria
 
         def without_catalog(planner, *arguments, **options):
             planner.catalog = KnownCatalog(GroupCatalog())
-            return run_criteria(planner, *arguments, **options)
+            return for_criteria(planner, *arguments, **options)
 
-        monkeypatch.setattr(Planner, "run_criteria", without_catalog)
+        monkeypatch.setattr(Planner, "for_criteria", without_catalog)
         assert await keys_of(query(page_token=begun.next_page_token)) == [b"r/1", b"r/3"]
         await client.drop_index("by_p")
         with pytest.raises(InvalidRequest, match="dropped or changed"):
