@@ -4,7 +4,7 @@ SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/r
 FIRST_SEED ?= 0
 MINUTES ?=
 SIM ?=
-CI_SEEDS := 3
+CI_SEEDS := 2
 LONG_TESTS := tests
 OTHER_PYTHON_TESTS ?= tests
 CUTS ?= 2000
@@ -25,7 +25,6 @@ ALL_STAGES := test-tools test test-long test-exhaustive \
 # The doses of `make release`. A stage that is not listed runs whole. CI runs test and test-long whole for each commit.
 ifeq ($(DOSE),small)
 test: EVERY = 10
-test-long: CI_SEEDS = 2
 test-long: LONG_TESTS = tests/releases
 test-exhaustive kubernetes-test: EVERY = 5
 test-exhaustive: LARGE_CLUSTERS = 4x3

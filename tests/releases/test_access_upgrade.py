@@ -14,6 +14,7 @@ from support.skips import skip_without
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.exhaustive
 def test_only_a_directory_that_an_earlier_release_left_open_needs_trust(tmp_path):
     """A refused start does not count as one of this release. After a real one, the default applies again."""
     (node,) = node_processes(tmp_path, 1)

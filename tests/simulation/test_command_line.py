@@ -42,6 +42,7 @@ def test_later_seeds_run_after_failures_and_each_failure_can_be_replayed(simulat
         assert (code, lines[0]) == (1, failure)
 
 
+@pytest.mark.exhaustive
 def test_each_run_for_a_time_takes_new_seeds_and_ends(simulate, monkeypatch) -> None:
     monkeypatch.setattr(command_line, "random", random.Random(0))  # so that CI runs the same two every time
     (code, lines), (_, other_lines) = (simulate(f"{SHORT_RUNS} --minutes=1e-9") for _ in range(2))

@@ -174,6 +174,7 @@ def deep_calls(space, value, wanted):
         yield "filter of patch_matches", lambda given=given: space.patch_matches(given, {"a": 1}, allow_scan=True)
 
 
+@pytest.mark.ci_variants("objects-20000", "arrays-400")
 @pytest.mark.parametrize("depth", [400, pytest.param(900, marks=pytest.mark.exhaustive), 20_000])
 @pytest.mark.parametrize("wrap", [lambda inner: {"a": inner}, lambda inner: [inner]], ids=["objects", "arrays"])
 @virtual_time

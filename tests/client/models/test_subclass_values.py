@@ -121,6 +121,7 @@ async def outcomes(rows, value, plain):
     return found
 
 
+@pytest.mark.ci_variants("sample", "struct", "pydantic")
 @pytest.mark.parametrize(
     ("kind", "names"),
     [

@@ -70,6 +70,7 @@ async def outcome_of(query, field, nodes):
     return repr(found.total) if nodes == 1 else found.total
 
 
+@pytest.mark.ci_variants("0-1-50000")
 @pytest.mark.parametrize(("seed", "nodes", "page"), [(0, 1, 50_000), (1, 1, 1), (2, 3, 1)])
 @virtual_time
 async def test_the_entries_give_what_the_records_give(seed, nodes, page, monkeypatch):

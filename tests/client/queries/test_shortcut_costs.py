@@ -170,7 +170,7 @@ async def test_a_sort_whose_index_begins_with_other_keys_still_fills_its_page():
         assert (explained.indexes, explained.examined) == (("fifth",), 200)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_narrow_reads_that_compete_are_not_foreseen_as_large(monkeypatch):
     became_large, add = [], LargeReads.add

@@ -107,7 +107,7 @@ def seeds(count, *in_ci):
     return [pytest.param(seed, marks=() if seed in in_ci else pytest.mark.exhaustive) for seed in range(count)]
 
 
-@pytest.mark.parametrize("seed", seeds(30, 5, 6))
+@pytest.mark.parametrize("seed", seeds(30, 6))
 @virtual_time
 async def test_generated_queries_give_the_same_in_every_way(seed):
     """Shortcuts are off, always on, different for each page and leader, and left to the real comparison.

@@ -114,7 +114,7 @@ def check_outcome(operator: Operator, shape: Shape, stages: int) -> None:
     assert not re.search(r"delete the (data )?director", operator.heard)
 
 
-@pytest.mark.ci_variants("intact-old-empty", "short-short-short")
+@pytest.mark.ci_variants("intact-old-empty")
 @pytest.mark.parametrize(("shape", "disks"), DISASTERS)
 def test_the_runbook_leads_back(history_of: Histories, tmp_path: Path, shape: Shape, disks: Sequence[Disk]) -> None:
     """The nodes have started once before the operator decides, and no more is lost than the runbook's table says."""

@@ -37,6 +37,7 @@ def test_the_quick_start_prints_what_it_says(tmp_path: Path) -> None:
     check_on_free_ports((ROOT / "README.md").read_text(), tmp_path)
 
 
+@pytest.mark.exhaustive
 def test_a_fourth_node_joins_and_leaves(tmp_path: Path) -> None:
     """Afterwards `dev` restarts healthy, with its records."""
     _, section = (ROOT / "docs" / "guide" / "local.md").read_text().split("## Run a development cluster")

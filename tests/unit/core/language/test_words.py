@@ -37,7 +37,7 @@ def is_found(search, document):
     return parse_filter(json.dumps({"a": {"$words": search}})).matches(json.dumps(document).encode())
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_no_code_point_is_ever_split_otherwise():
     """The digest is that of Unicode 14. If a new version of Python fails, refuse it, and never change the digest."""
     planes = (*range(0x32000), *range(0xE0000, 0xE0200), sys.maxunicode)

@@ -10,6 +10,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.requests.router.peer_service import in_task
 from ringhold.node.requests.router.response_memory import OVERDRAFT, ResponseMemory
 
 
@@ -61,7 +62,13 @@ async def test_a_gateway_refuses_what_exceeds_the_room(kind):
         keys = [cluster.key_in(partition) for partition in cluster.partitions_of("b")]
         for key in keys:
             await cluster.store(set_request(key, bytes(MIB // len(keys)), {}))
-        gateway = cluster.nodes["a"].gateway
+        gateway, leader = cluster.nodes["a"].gateway, cluster.nodes["b"]
+
+        async def answer_later(request):  # as over a network: all requests begin before the first size is known
+            await pass_time(0.001)
+            return await leader.leader_side.service.query(request)
+
+        leader.service.handlers["query"] = in_task(answer_later)
 
         async def read():
             if kind == "batch":
