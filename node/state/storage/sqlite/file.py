@@ -22,8 +22,8 @@ SHARED_READS_MAX = 4
 class SqliteView:
     """A view that reads the present rows through the file's own connection, until it is *pinned*.
 
-    Most views are closed after one or two reads, before anything is written. The others are pinned: they begin a read
-    transaction on one of the pooled connections.
+    Most views are closed after one or two reads, before anything is written. The others are pinned: they use a read
+    transaction on one of the pooled connections, which views of the same rows share.
     """
 
     def __init__(self, file: "SqliteFile") -> None:
@@ -70,8 +70,10 @@ class SqliteFile:
     def __init__(self, path: Path, config: SqliteConfig) -> None:
         self.path = path
         self.failure = StickyFailure()
-        self.views: dict[SqliteView, None] = {}  # the pinned ones, oldest first
+        self.views: dict[SqliteView, SqliteReader] = {}  # the pinned ones, oldest first
         self._unpinned: dict[SqliteView, None] = {}
+        self._current: SqliteReader | None = None
+        """The transaction that has begun since rows last changed, if there is one. Views share it and its cache."""
         self._config = config
         self._idle: list[SqliteReader] = []
         self._is_discarded = False
@@ -139,26 +141,38 @@ class SqliteFile:
         """Call this before any row changes, so that open views keep the rows that they have now."""
         for view in list(self._unpinned):
             view.pin()
+        self._current = None
 
     def begin_view(self, view: SqliteView) -> SqliteReader:
         if len(self.views) >= self._config.views_max:
             next(iter(self.views)).close()
-        with self.recording_failure():
-            reader = self._idle.pop() if self._idle else self._open_reader()
-        try:
-            reader.begin()
-        except EngineFailed:
-            reader.close()
-            raise
-        self.views[view] = self._unpinned.pop(view)
-        return reader
+        if self._current is None:
+            with self.recording_failure():
+                reader = self._idle.pop() if self._idle else self._open_reader()
+            try:
+                reader.begin()
+            except EngineFailed:
+                reader.close()
+                raise
+            self._current = reader
+        del self._unpinned[view]
+        self.views[view] = self._current
+        return self._current
 
     def end_view(self, view: SqliteView, reader: SqliteReader) -> None:
         if reader is self.reader:
             del self._unpinned[view]
             return
-        reader.end()
         del self.views[view]
+        if reader in self.views.values():
+            return
+        if reader is self._current:
+            self._current = None
+        try:
+            reader.end()
+        except EngineFailed:
+            reader.close()
+            raise
         if len(self._idle) < self._config.idle_views_max:
             self._idle.append(reader)
         else:

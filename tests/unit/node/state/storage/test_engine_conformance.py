@@ -223,6 +223,21 @@ def test_a_view_keeps_its_rows_however_it_was_read_before_a_write(engine: Engine
         view.close()
 
 
+def test_only_views_of_one_state_share_their_rows(engine: Engine) -> None:
+    """Closing one leaves the other as it is, and a view that is opened after a write sees that write."""
+    views = []
+    for value in (b"1", b"2"):
+        engine.write(batch_of((b"a", value)))
+        closed, kept = engine.snapshot(), engine.snapshot()
+        assert [view.get(b"a") for _ in range(9) for view in (closed, kept)] == [value] * 18
+        closed.close()
+        views.append(kept)
+    engine.write(batch_of((b"a", b"3")))
+    assert [view.get(b"a") for view in views] == [b"1", b"2"]
+    for view in views:
+        view.close()
+
+
 @pytest.mark.parametrize("is_sparse", [False, True])
 def test_scan_keys(engine: Engine, is_sparse: bool) -> None:
     """Returns the keys of one scan per range: empty, overlapping and in any order, as of the view."""
