@@ -179,6 +179,7 @@ class SqliteEngine:
             self._replaced.close_views()
             return await self._in_background(self._delete_replaced)
         has_more = await self._in_background(self._maintenance.step)
+        self._file.stop_sharing()  # the step may have committed
         rewrite = self._maintenance.rewrite
         if rewrite is not None and rewrite.has_all_rows and rewrite.target.failure.first is None:
             self._change_file(rewrite)

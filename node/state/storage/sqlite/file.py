@@ -141,6 +141,10 @@ class SqliteFile:
         """Call this before any row changes, so that open views keep the rows that they have now."""
         for view in list(self._unpinned):
             view.pin()
+        self.stop_sharing()
+
+    def stop_sharing(self) -> None:
+        """Let the next view begin a transaction of its own. No checkpoint gets past one that is still in use."""
         self._current = None
 
     def begin_view(self, view: SqliteView) -> SqliteReader:
