@@ -160,7 +160,8 @@ class ChangeRetryState:
 
     @property
     def may_be_applied(self) -> bool:
-        return self._doubt is not None
+        """Whether an attempt has failed. A change has several steps, so even a refusal may have followed the first."""
+        return self._last is not None
 
     def record_error(self, error: RingholdError) -> RingholdError | None:
         self._last = more_informative(self._last, error)
