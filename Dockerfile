@@ -2,7 +2,7 @@
 # its dependencies, and runs as an unprivileged user. Data is in /data.
 #
 #   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data \
-#     -e RINGHOLD_TRUST=gateway ringhold:0.12.0
+#     -e RINGHOLD_TRUST=gateway ringhold:0.13.0
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
 # Until there is a user, only `docker exec` gets in. RINGHOLD_TRUST=gateway admits the clients on a Linux host, and

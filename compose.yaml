@@ -3,7 +3,7 @@
 name: ringhold
 
 x-node: &node
-  image: ringhold:0.12.0
+  image: ringhold:0.13.0
   pull_policy: never # the service `secret` builds it
   depends_on:
     secret:
@@ -23,7 +23,7 @@ x-settings: &settings
 services:
   # Creates the cluster secret once. In a volume it belongs to the image's user, unlike a file of the host.
   secret:
-    image: ringhold:0.12.0
+    image: ringhold:0.13.0
     build: .
     pull_policy: build
     network_mode: none

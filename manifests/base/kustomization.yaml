@@ -19,4 +19,4 @@ resources:
   - network-policy.yaml
 images:
   - name: ringhold
-    newTag: 0.12.0
+    newTag: 0.13.0

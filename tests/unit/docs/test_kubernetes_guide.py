@@ -66,7 +66,7 @@ def test_overlays_render(tmp_path: Path) -> None:
     (base,) = overlay.pop("resources")
     resources = render(write_overlay(tmp_path / "own", ROOT / base, **overlay, **patch))
     (container,) = of_kind(resources, "StatefulSet")[0]["spec"]["template"]["spec"]["containers"]
-    assert container["image"] == "registry.example.com/ringhold:0.12.0"
+    assert container["image"] == "registry.example.com/ringhold:0.13.0"
     first = "orders-ringhold-0.orders-ringhold-peers.store.svc.example.internal"
     assert f"--advertise-grpc={first}:50051" in pods(resources)[0].arguments
 
