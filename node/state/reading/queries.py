@@ -150,6 +150,8 @@ def query_in_slices(
         found = yield from _first_matches(view, groups, spec, times)
     else:
         found = yield from _scan_one_group(view, groups[0], spec, times)
+    if spec.test.is_covered:  # the caller has sent a filter, for which `examined` counts records and not entries
+        found = found._replace(examined=len(found.matches))
     if spec.result.fields and spec.result.with_records:
         return found._replace(matches=(yield from projected(found.matches, spec.result.fields)))
     return found

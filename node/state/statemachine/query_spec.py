@@ -159,7 +159,7 @@ class RecordTest(Struct, frozen=True):
     skip_to: Callable[[bytes], bytes] | None = None
     """Maps a pair that `entries` rejects to the edge up to which it rejects all further ones, or to no bytes."""
     is_covered: bool = False
-    """Whether a count may trust each selected entry that is not from a nested array (covered_filters.py)."""
+    """Whether each selected entry that is not from a nested array proves the filter (covered_filters.py)."""
     needs_gapless_index: bool = False
     """Whether leaders refuse the query if a match of `$ne: null` may have no entry (index_gaps.py)."""
     rivals: Rivals | None = None

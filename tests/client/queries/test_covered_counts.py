@@ -1,4 +1,4 @@
-"""A count reads only index entries where they prove the filter, and always agrees with the query (P19)."""
+"""Where index entries prove the filter, a count reads no record and a page tests none. Both stay right (P19)."""
 
 from uuid import UUID, uuid4
 
@@ -42,6 +42,29 @@ async def test_an_indexed_equality_is_counted_in_one_pass_without_records(monkey
         filters += [{"owner": 1}, {"owner": 1, "text": "b"}]
         queries = [*map(notes.query, filters), *(client.query(it, prefix="n/") for it in ({"text": "b"}, {"id": ID}))]
         assert [await each.count() for each in queries] == [1] * len(queries) == passes
+
+
+@virtual_time
+async def test_a_page_tests_no_record_until_the_index_has_a_nested_array(monkeypatch):
+    async with client_of() as client:
+        await client.create_index("a", prefix="", fields=["a"])
+        await store(client, {f"r/{number:02}": {"a": number % 3} for number in range(60)})
+        filters = [{"a": it} for it in (0, 1, {"$in": [1, 7]}, {"$gt": 1})]
+        with monkeypatch.context() as patch:
+            patch.delattr(RecordTester, "test")
+            assert [len(await keys_of(client.query(each))) for each in filters] == [20] * 4
+            assert (await client.query(filters[0]).explain()).examined == 20
+        await store(client, {"r/x": {"a": [[0, 1, 2]]}})
+        assert [len(await keys_of(client.query(each))) for each in filters] == [20] * 4
+
+
+@virtual_time
+async def test_the_proof_for_one_value_does_not_serve_the_default():
+    async with client_of() as client:
+        await client.create_index("a", prefix="", fields=["a:default=5"])
+        await store(client, {"4": {"a": 4}, "5": {"a": 5}, "missing": {}})
+        for value in (4, 4, 4, 5, 5, 5):
+            assert len(await keys_of(client.query({"a": value}))) == 1
 
 
 @virtual_time

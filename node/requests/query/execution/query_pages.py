@@ -223,8 +223,8 @@ class QueryService:
             if request.stored_format:
                 definition = access.definition
                 response.claims.MergeFrom(_claims_of(plan.spec.source.index, definition.fields, definition.descending))
+        selection = await self._marked_if_covered(selection, planned, is_count=request.count_only)
         if request.count_only:
-            selection = await self._marked_if_covered(selection, planned)
             found = await self._count_page(call, selection, planned.choice, response)
         else:
             found = await self._records_page(call, selection, first_page, sort, response)
@@ -239,14 +239,19 @@ class QueryService:
             await explain_sort(response, sort)
         return response
 
-    async def _marked_if_covered(self, selection: QuerySelection, planned: QueryPlan) -> QuerySelection:
-        """If the index entries alone prove the filter, let the leaders count them in larger pages, without records."""
-        if planned.access is None or selection.claim_names:
+    async def _marked_if_covered(
+        self, selection: QuerySelection, planned: QueryPlan, *, is_count: bool
+    ) -> QuerySelection:
+        """If the index entries alone prove the filter, leaders test no record, and count entries in larger pages."""
+        needs_filter = not is_count and (planned.sort is not None or planned.rivals)  # to choose a way to read
+        if planned.access is None or selection.claim_names or needs_filter:
             return selection
         spec, entries_max = selection.plan.spec, self._pipeline.scatter_gather.limits.page_counted_max
-        if await with_pauses(is_covered(planned.filter, planned.access)):
-            spec = spec.with_test(is_covered=True).with_limits(matches_max=entries_max)
-        else:  # a leader knows more about the records
+        if planned.is_known_as_covered or await with_pauses(is_covered(planned.filter, planned.access)):
+            spec = spec.with_test(is_covered=True)
+            if is_count:
+                spec = spec.with_limits(matches_max=entries_max)
+        elif is_count:  # a leader knows more about the records
             spec = spec.with_limits(entries_max=entries_max)
         return replace(selection, plan=selection.plan._replace(spec=spec))
 

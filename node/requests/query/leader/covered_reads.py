@@ -1,4 +1,4 @@
-"""Lets a count, and an aggregate of only minimums and maximums, read index entries instead of records.
+"""Lets a page skip the test of its records, and a count or an aggregate of minimums and maximums read only entries.
 
 That takes an index that covers the filter (planning/covered_filters.py), which depends on the kinds of values that its
 records have had. Only the leader knows those. The result is the same either way (P19), so leaders need not agree.
@@ -33,6 +33,15 @@ class IndexFacts(NamedTuple):
     definition: IndexDefinition
     single: Sequence[int]
     scalar: Sequence[int]
+
+
+def covered_page(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
+    """Drop the filter of a page if each selected entry proves a match, and no record can have two of them."""
+    test = spec.test
+    if not test.is_covered or test.once or spec.source.is_merged:
+        return spec
+    is_proved = _has_no_nested_arrays(spec.source.declared[spec.source.index], viewed)
+    return spec.with_test(filter=None, entries=None) if is_proved else spec
 
 
 def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> Sliced[QuerySpec]:

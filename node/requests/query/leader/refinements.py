@@ -1,7 +1,7 @@
 """Refines a gateway's plan with what only the leader knows: which kinds of records its indexes have had.
 
-A query may read less if the index has had no arrays (narrowing.py), a sort if it has no gaps, and a count or an
-aggregate if the entries tell enough (covered_reads.py). The matches stay the same (P19). See
+A query may read less if the index has had no arrays (narrowing.py), a sort if it has no gaps, and a page, a count
+or an aggregate if the entries tell enough (covered_reads.py). The matches stay the same (P19). See
 docs/internals/query-execution.md.
 """
 
@@ -14,7 +14,7 @@ from ringhold.node.state.statemachine.query_spec import QuerySpec
 
 from ..planning.field_bounds import WHOLE_RECORD
 from ..planning.index_choice import excludes_null
-from .covered_reads import covered_count, with_measured_index
+from .covered_reads import covered_count, covered_page, with_measured_index
 from .narrowing import narrowed
 from .readable_groups import ViewedGroups
 
@@ -23,9 +23,9 @@ INDEX_HAS_GAPS = "the index may lack records that match $ne: null"
 
 
 def may_be_refined(spec: QuerySpec) -> bool:
-    """Whether `refined` could change or refuse the query. A plain lookup skips it."""
+    """Whether `refined` could change or refuse the query. A lookup without a filter skips it."""
     depends_on_gaps = spec.result.sorting is not None or spec.test.needs_gapless_index
-    return depends_on_gaps or spec.result.count_only or _allows_for_arrays(spec)
+    return depends_on_gaps or spec.test.is_covered or spec.result.count_only or _allows_for_arrays(spec)
 
 
 async def refined(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
@@ -38,7 +38,7 @@ async def refined(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
     spec = checked_for_gaps(spec, viewed)
     if spec.result.aggregate is not None:
         return await with_pauses(with_measured_index(spec, viewed)) if spec.result.aggregate.indexes else spec
-    return await with_pauses(covered_count(spec, viewed)) if spec.result.count_only else spec
+    return await with_pauses(covered_count(spec, viewed)) if spec.result.count_only else covered_page(spec, viewed)
 
 
 def _allows_for_arrays(spec: QuerySpec) -> bool:

@@ -1,7 +1,7 @@
 """Decides whether an index *covers* a filter: every record with an entry in the selected ranges matches it.
 
-A count then needs no records. The exception are entries from nested arrays, of which only leaders know
-(statemachine/array_fields.py). A condition that this module does not understand is not covered.
+A page then tests no record, and a count reads none. The exception are entries from nested arrays, of which only leaders
+know (statemachine/array_fields.py). A condition that this module does not understand is not covered.
 
 An entry shows one value of its record. That can prove a comparison, but not a negation, because the record may have
 further values. So a gateway proves what holds in any case. A leader also knows the *scalar* fields, in which an entry

@@ -45,6 +45,7 @@ from ringhold.ring.access import Permissions, Right
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import Topology, group_of_partition
 
+from .covered_filters import is_covered
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
 from .index_advice import NOT_NULL_ONLY_WITHOUT_SCAN, Unserved, named, needs_index, why_scanned
 from .index_choice import (
@@ -110,6 +111,8 @@ class QueryPlan(NamedTuple):
     why_no_index: Callable[[], Sliced[str]] | None = None
     sort: PlannedSort | None = None
     rivals: Sequence[KnownIndex] = ()
+    is_known_as_covered: bool = False
+    """Whether an earlier call has proved that the index covers the filter (covered_filters.py)."""
 
     def readings_of(self, order: Order) -> list[str]:
         """How the indexes that give the order read its fields. Empty for a sort."""
@@ -263,7 +266,7 @@ class CriteriaPlanning:
         # Leaders refuse the plan if their catalog has at least this version. 0 turns that check off.
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled and not assumed else catalog.version + 1)
         if shape is not None and isinstance(chosen, IndexChoice):
-            self._remember(shape, chosen, planned, catalog)
+            await self._remember(shape, chosen, planned, catalog)
         if sort is not None:
             planned = _with_sort(planned, sort)
         return planned if chosen is None else _with_rivals(planned, self._wanted, catalog)
@@ -279,20 +282,23 @@ class CriteriaPlanning:
         kind: type = type(equality.value)
         return wanted.criteria.prefix, wanted.criteria.hash_tag, equality.field, kind, user
 
-    def _remember(self, shape: Hashable, chosen: IndexChoice, planned: QueryPlan, catalog: KnownCatalog) -> None:
+    async def _remember(self, shape: Hashable, chosen: IndexChoice, planned: QueryPlan, catalog: KnownCatalog) -> None:
         wanted = self._wanted
         prefix = wanted.criteria.prefix
         if prefix != chosen.known.definition.prefix or wanted.criteria.hash_tag:
             return
         if serves_any_value(chosen.access, [it.definition for it in catalog.by_prefix.on_key(prefix)], wanted.filter):
+            # With a default or an earlier name in the index, the proof depends on the value.
+            is_plain = not chosen.known.definition.fields[0].has_substitutes
+            covers = is_plain and await with_pauses(is_covered(wanted.filter, chosen.access))
             if len(catalog.lookups) >= FILTER_SHAPES_MAX:
                 catalog.lookups.clear()
-            catalog.lookups[shape] = LookupPlan(chosen.known, planned.plan, wanted.user, planned.hides_keys)
+            catalog.lookups[shape] = LookupPlan(chosen.known, planned.plan, wanted.user, planned.hides_keys, covers)
 
     def _reuse(self, lookup: LookupPlan, catalog: KnownCatalog) -> QueryPlan:
         wanted = self._wanted
         assert wanted.filter.equality is not None, "only equalities have a shape"
-        known, (spec, _, definition, declared), _, hides_keys = lookup
+        known, (spec, _, definition, declared), _, hides_keys, covers = lookup
         value = encode_index_value(wanted.filter.equality.value)
         bounds = equals_bounds(value)
         access = Access(known.definition, (Values(((value, value + b"\x00"),)),))
@@ -300,7 +306,7 @@ class CriteriaPlanning:
         spec = replace(spec, source=replace(spec.source, bounds=bounds), test=replace(spec.test, filter=wanted.filter))
         plan = Plan(spec, self._groups, definition, declared)
         why = partial(why_no_index, wanted, catalog, catalog.failed, is_scan=False)
-        return QueryPlan(plan, wanted.filter, access, known.token_id, hides_keys, why)
+        return QueryPlan(plan, wanted.filter, access, known.token_id, hides_keys, why, is_known_as_covered=covers)
 
     @property
     def _may_sort_by_index(self) -> bool:

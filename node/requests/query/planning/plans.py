@@ -112,6 +112,7 @@ class LookupPlan(NamedTuple):
     plan: Plan
     user: Permissions | None
     hides_keys: bool
+    is_covered: bool
 
 
 class KnownCatalog:

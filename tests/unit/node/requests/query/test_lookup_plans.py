@@ -13,7 +13,9 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, Loc
 from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria
 from ringhold.core.language.filters.parsing import filter_text
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.slicing import finished
 from ringhold.node.requests.query.planning import criteria_planning
+from ringhold.node.requests.query.planning.covered_filters import is_covered
 from ringhold.node.requests.query.planning.criteria_planning import NO_PREFERENCES, CriteriaPlanning
 from ringhold.node.requests.query.planning.plans import KnownCatalog
 from ringhold.node.state.statemachine.catalog import READY, entry_of
@@ -42,9 +44,11 @@ async def plan(catalog, wanted, user=None, **scope):
         criteria=criteria, topology=TOPOLOGY, limits=Limits(), user=user, preferences=NO_PREFERENCES
     )
     try:
-        return (await planning.plan(catalog))._replace(why_no_index=None)
+        planned = await planning.plan(catalog)
     except RingholdError as error:
         return error.reason
+    assert not planned.is_known_as_covered or finished(is_covered(planned.filter, planned.access))
+    return planned._replace(why_no_index=None, is_known_as_covered=False)
 
 
 @pytest.mark.parametrize(
