@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Self
+from typing import NamedTuple, Self
 
 from ringhold.api.errors import InvalidRequest, Reason
 
@@ -25,7 +25,7 @@ from ..values.paths import (
     written_names,
 )
 from .conversions import Conversion
-from .time_zones import TRANSITIONS_BYTES_MAX, TimeZone
+from .time_zones import TRANSITIONS_BYTES_MAX, TimeZone, by_name
 
 FIELD_BYTES_MAX = 1_024
 RESOLVED_FIELD_BYTES_MAX = FIELD_BYTES_MAX + TRANSITIONS_BYTES_MAX
@@ -249,12 +249,39 @@ def invalid_definition(message: str) -> InvalidRequest:
     return InvalidRequest(Reason.INDEX_DEFINITION_INVALID, message)
 
 
-def order_readings(fields: Sequence[IndexField], places: Iterable[int]) -> list[str]:
-    """The `QueryResponse.order_readings` for some of an index's fields.
+class OrderReading(NamedTuple):
+    """How the nodes have read a field of an order. `QueryResponse.order_readings` has each as a JSON array.
 
-    A plain first field misplaces no record, because the index serves only filters that need a value in it.
+    `zone` is apart from `field` and has no transitions, because a client may have another database of zones. Unless
+    the reading `may_lack_value`, no match is placed as null for lack of the model's default or earlier name.
     """
-    return [str(replace(fields[at], zone=None)) for at in places if at or fields[at].has_substitutes]
+
+    field: str
+    zone: str
+    may_lack_value: bool
+
+    @classmethod
+    def of(cls, field: IndexField, *, may_lack_value: bool) -> Self:
+        return cls(str(replace(field, zone=None)), by_name(field.zone.text) if field.zone else "", may_lack_value)
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        return cls(*json.loads(text))
+
+    def __str__(self) -> str:
+        return json.dumps(self)
+
+
+def order_readings(fields: Sequence[IndexField], places: Iterable[int]) -> list[OrderReading]:
+    """The readings of some of an index's fields.
+
+    An index serves only filters that need a value in its first field. So a plain one misplaces nothing, and is omitted.
+    """
+    return [
+        OrderReading.of(fields[at], may_lack_value=may_lack_value)
+        for at in places
+        if (may_lack_value := at > 0 or fields[at].has_substitutes) or fields[at].is_typed
+    ]
 
 
 def own_path(field: IndexField) -> Path:

@@ -14,7 +14,7 @@ import pytest
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import AnyOf, Between, Index, InvalidRequest, ModelMismatch, Set
+from ringhold import AnyOf, Between, Index, ModelMismatch, Set
 from ringhold.api.client._async.sender import sender_of
 
 FINE = "2026-01-01T23:59:59.999999900Z"
@@ -187,8 +187,7 @@ async def test_an_order_never_takes_the_zone_of_a_rival_of_the_declared_index():
         await visits.ensure_indexes()
         await visits.set_many((str(key), Visit("a", each)) for key, each in enumerate(TIMES[1:3]))
         await client.create_index("rival", prefix="v/", fields=["room", "at:datetime:zone=Europe/Berlin"])
-        with pytest.raises(InvalidRequest, match="in different ways"):
-            await keys_of(visits.query({"room": "a"}, order_by="at", limit=1, allow_scan=True))
+        assert (await visits.query({"room": "a"}, order_by="at", allow_scan=True).first()).key == b"0"
 
 
 @virtual_time

@@ -20,7 +20,7 @@ from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest, QueryRespon
 from ringhold.core.language.arguments import Duration, check_bool, check_index_name, check_str
 from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.filters.python_patterns import without_dialects
-from ringhold.core.language.indexes.index_fields import order_readings
+from ringhold.core.language.indexes.index_fields import OrderReading, order_readings
 from ringhold.core.wire.declared_indexes import (
     MAY_BE_READY,
     DeclaredIndex,
@@ -242,7 +242,7 @@ class AsyncCollectionIndexes:
         A gateway of 0.12.0 reports no readings, so until the upgrade is completed they come from the listing. A listing
         needs all partitions, so it is not renewed for an order that the model's own indexes have.
         """
-        readings = list(page.order_readings)
+        readings = list(map(OrderReading.parse, page.order_readings))
         if not readings and self.may_have_earlier_clients():
             recent, read_by = self._sender.recent_indexes, choice_in_token(page.first_page_token)
             if read_by != 0 and not self._declares(selection.order.paths):
@@ -253,8 +253,25 @@ class AsyncCollectionIndexes:
             named = [each for each in recent.indexes if each.id == read_by]
             for index in self._undeclared_among(named or recent.indexes):
                 if read_by != 0 and selection.prefix.startswith(index.prefix):
-                    readings += order_readings(fields := definition_of(index).fields, range(len(fields)))
+                    readings += _readings_of(index)
         return misplacements(self._keys.model, selection.order, readings)
+
+    async def with_misordering(
+        self, error: InvalidRequest, selection: PlannedSelection, timeout: Duration | None
+    ) -> InvalidRequest:
+        """Adds to the refusal of a sort the indexes that have made it necessary."""
+        await self.list_now(timeout)
+        model, order = self._keys.model, selection.order
+        names = [
+            repr(each.name)
+            for each in self._undeclared_among(self._sender.recent_indexes.indexes)
+            if selection.prefix.startswith(each.prefix) and misplacements(model, order, _readings_of(each))
+        ]
+        if not names:
+            return error
+        cause = f"index {' or '.join(names)} orders {', '.join(order.paths)} differently than {model.__name__}"
+        message = f"{cause}, so drop it and create the index through the model. Until then, {error.message}"
+        return InvalidRequest(error.reason, message, error.details)
 
     def _declares(self, paths: Iterable[str]) -> bool:
         """Whether each of these fields is in an index of the model."""
@@ -514,3 +531,8 @@ class AsyncCollectionIndexes:
         for index in map(self.named, names):
             if found := existing.get(index.definition.name):
                 index.check_for_deleting(found)
+
+
+def _readings_of(index: DeclaredIndex) -> list[OrderReading]:
+    fields = definition_of(index).fields
+    return order_readings(fields, range(len(fields)))

@@ -62,6 +62,9 @@ if TYPE_CHECKING:
 
 SELECTING_OPTIONS = ("allow_scan", "hash_tag", "consistency", "timeout")
 
+AMBIGUOUS_ORDER = "indexes read the fields of the order in different ways"
+"""How the nodes refuse an order that several indexes would give. A model has only one reading, so they can sort."""
+
 
 class ModelRecords(Protocol):
     """The members of a model's key space that its queries and lookups use."""
@@ -397,19 +400,21 @@ class PlannedPages:
             try:
                 answer = self._in_order(send, request, noted)
             except InvalidRequest as error:
-                if error.reason != Reason.BAD_PAGE_TOKEN:
+                if error.reason != Reason.BAD_PAGE_TOKEN and AMBIGUOUS_ORDER not in error.message:
                     raise
-                refusal = error  # the token may be of such a sort
+                refusal = error  # a token may be of such a sort
             else:
                 if request.page_token or not self._misplaces_match(request, pages[-1]):
                     return answer
         exact = copy_message(request)
-        exact.order_by[:] = order.exact
+        exact.order_by[:], exact.sort_fields[:] = order.unindexed
         try:
             answer = send(exact, accept)
         except InvalidRequest as error:
             if refusal is not None and error.reason in (Reason.BAD_PAGE_TOKEN, Reason.QUERY_INVALID):
                 raise refusal from None
+            if error.reason == Reason.INDEX_NEEDED:
+                raise self._indexes.with_misordering(error, self._selection, self._timeout) from None
             raise
         self._is_exact, self._is_unconverted = True, False
         return answer

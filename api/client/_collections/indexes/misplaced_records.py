@@ -1,22 +1,32 @@
 """Describes the records that an index has elsewhere than a model's order wants them.
 
 The nodes take an order from any index that has its fields. One that was created without the model may lack a default,
-an earlier name or `:number`. The results don't show that, because a misplaced record may lie beyond the limit. So the
-gateway reports how the index reads the fields of the order (its *readings*), and the client looks for such a record
-among the matches. See docs/internals/query-execution.md.
+an earlier name or `:number`, or it may convert what the model keeps as text. The results don't show that, because a
+misplaced record may lie beyond the limit. So the gateway reports how the index reads the fields of the order (its
+*readings*), and the client looks for such a record among the matches. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from datetime import date
 from functools import lru_cache
+from uuid import UUID
 
 from ringhold.core.language.indexes.conversions import Conversion
-from ringhold.core.language.indexes.index_fields import NO_VALUE, IndexField, PathStep, own_path
+from ringhold.core.language.indexes.index_fields import (
+    NO_VALUE,
+    IndexField,
+    OrderReading,
+    PathStep,
+    own_path,
+    parse_zone,
+)
+from ringhold.core.language.indexes.time_zones import by_name
 
 from ..queries.filters import Translation, all_of
 from ..queries.orders import ModelOrder
 from ..schema.descriptors import PATHS_CACHED_MAX, PRESENT, FieldDescriptor, Written, descriptor_of
-from .definitions import CASELESS
+from .definitions import CASELESS, NUMBERS
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +40,7 @@ class Misplacement:
     matters_beside: Sequence[Written] = ()
 
 
-def misplacements(model: type, order: ModelOrder, readings: Sequence[str]) -> list[Misplacement]:
+def misplacements(model: type, order: ModelOrder, readings: Sequence[OrderReading]) -> list[Misplacement]:
     return [
         each
         for place, (path, sort_field) in enumerate(zip(order.paths, order.sort_fields, strict=True))
@@ -40,13 +50,17 @@ def misplacements(model: type, order: ModelOrder, readings: Sequence[str]) -> li
 
 
 @lru_cache(PATHS_CACHED_MAX)
-def _of_field(model: type, path: str, sort_field: str, reading: str, *, is_last: bool) -> Sequence[Misplacement]:
-    field, meant, read = descriptor_of(model, path), IndexField.parse(sort_field), IndexField.parse(reading)
+def _of_field(
+    model: type, path: str, sort_field: str, reading: OrderReading, *, is_last: bool
+) -> Sequence[Misplacement]:
+    field, meant, read = descriptor_of(model, path), IndexField.parse(sort_field), IndexField.parse(reading.field)
     if own_path(meant) != own_path(read):
         return ()
     found: list[Misplacement] = []
-    if meant.conversion is Conversion.NUMBER and read.conversion is None:
-        found += map(Misplacement, field.with_value({"$gte": ""}))
+    if _converts_otherwise(field, meant, read) or _has_other_zone(model, field, meant, reading.zone):
+        found += map(Misplacement, _with_string(model, field))  # conversions and zones apply only to strings
+    if not reading.may_lack_value:
+        return found
     if _is_unchecked(model, field):  # a sort refuses such a record
         unknown = [each for at, it in enumerate(field.steps) if it.is_computed for each in field.without(at, it.names)]
         found.append(Misplacement(all_of([{} if read.has_substitutes else {read.path: None}, {"$or": unknown}])))
@@ -60,6 +74,28 @@ def _of_field(model: type, path: str, sort_field: str, reading: str, *, is_last:
     shows_value = Translation(model).of_steps((), field.steps, {"$ne": None})
     records = all_of([{read.path: None}, {"$or": lacking}, shows_value])
     return [*found, Misplacement(records, _below_default(field) if is_last and not read.conversion else ())]
+
+
+def _with_string(model: type, field: FieldDescriptor) -> Sequence[Written]:
+    if any(each.is_position for each in field.steps):
+        return [Translation(model).of_steps((), field.steps, {"$gte": ""})]
+    return field.with_value({"$gte": ""})
+
+
+def _converts_otherwise(field: FieldDescriptor, meant: IndexField, read: IndexField) -> bool:
+    """Whether the index can have two strings of the field in another order than the model has their values."""
+    if meant.conversion is not None:
+        return meant.conversion is Conversion.NUMBER and read.conversion is None
+    may_be_text = field.is_untyped or not all(issubclass(each, (*NUMBERS, date, UUID)) for each in field.classes)
+    return may_be_text and read.conversion not in (None, Conversion.DATE)  # a date has only one spelling
+
+
+def _has_other_zone(model: type, field: FieldDescriptor, meant: IndexField, zone: str) -> bool:
+    """Whether the model says what times without an offset mean, and the index takes them for other moments."""
+    if not (zone and field.zone and meant.zone):
+        return False
+    declared = [it.zone for it in getattr(model, "__indexes__", ()) if it.zone and field.path in it._unsigned_fields]
+    return zone not in [by_name(each.text) for each in (meant.zone, *map(parse_zone, declared))]
 
 
 def _is_unchecked(model: type, field: FieldDescriptor) -> bool:

@@ -20,7 +20,7 @@ from typing import Any
 
 from ringhold.api.errors import InvalidRequest, Reason, format_key
 from ringhold.core.language.indexes.conversions import Conversion
-from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_fields import EARLIER_NAMES_MAX, IndexField
 from ringhold.core.language.indexes.sort_orders import notation_advice, order_fields
 from ringhold.core.language.subclasses import Exact
 
@@ -100,16 +100,19 @@ class ModelOrder:
         return self._is_ordered_as_stored and self.unconverted != self.stored
 
     @property
-    def exact(self) -> list[str]:
-        """The order for which the nodes sort, unless an index reads each field just as the model does.
+    def unindexed(self) -> tuple[list[str], list[str]]:
+        """The `stored` order and the `sort_fields` in a form for which the nodes sort, and read no field like an index.
 
-        An index must have the very defaults and earlier names that an order names, so each field names some.
+        An index must have the very earlier names that these name. So each field names itself, which changes no value.
         """
-        pairs = zip(self.stored, self.sort_fields, strict=True)
-        return [
-            stored[0] + field + ("" if IndexField.parse(field).has_substitutes else ":default=null")
-            for stored, field in pairs
-        ]
+        stored = [each[0] + _with_own_name(each[1:]) for each in self.stored]
+        return stored, list(map(_with_own_name, self.sort_fields))
+
+    def without_own_names(self, message: str) -> str:
+        """Removes from a node's message the earlier names that `unindexed` has added."""
+        for each in self.stored:
+            message = message.replace(_with_own_name(each[1:]), each[1:])
+        return message
 
     def check_next(self, value: Any, key: bytes) -> None:
         """Raises ModelMismatch if the object of a result belongs before that of the last one."""
@@ -153,6 +156,13 @@ class ModelOrder:
             self.paths[0],
             key,
         )
+
+
+def _with_own_name(text: str) -> str:
+    field = IndexField.parse(text)
+    first = field.steps[0]  # a later step may be a position, which has no earlier names
+    is_full = len(first.earlier) == EARLIER_NAMES_MAX
+    return text if is_full else str(field.with_earlier_name(0, first.name))
 
 
 def _descriptor_of_sort_field(model: type, sign: str, path: str) -> FieldDescriptor:

@@ -687,6 +687,7 @@ class PlannedSelection:
 
     def in_own_terms(self, message: str) -> str:
         """Rewrites a node's message about a missing index, with advice for the model in place of commands."""
+        message = self.order.without_own_names(message)
         if (parsed := MissingIndexMessage.parse(message, filter_has_or="$or" in str(self.given))) is None:
             return message
         if parsed.is_about_filter:  # as for a count, which an index of only the order would not serve

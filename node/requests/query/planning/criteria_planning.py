@@ -19,7 +19,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.conditions import And, ElementMatch, Or, Words, paths_of
 from ringhold.core.language.filters.parsing import Filter, parse_call_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
-from ringhold.core.language.indexes.index_fields import order_readings, own_path
+from ringhold.core.language.indexes.index_fields import OrderReading, order_readings, own_path
 from ringhold.core.language.indexes.index_values import encode_index_value
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire import positions
@@ -115,12 +115,15 @@ class QueryPlan(NamedTuple):
     """Whether an earlier call has proved that the index covers the filter (covered_filters.py)."""
 
     def readings_of(self, order: Order) -> list[str]:
-        """How the indexes that give the order read its fields. Empty for a sort."""
+        """How the indexes that give the order read its fields. Empty for a sort that reads none like an index."""
+        if self.sort is not None:
+            fields = self.sort.sorting.fields if any(self.sort.read_by) else ()
+            return [str(OrderReading.of(each, may_lack_value=False)) for each in fields]
         readings = []
-        for known in self.plan.declared.values() if self.sort is None else ():
+        for known in self.plan.declared.values():
             if (place := order.place_in(known.definition)) is not None:
                 readings += order_readings(known.definition.fields, range(place, place + len(order.fields)))
-        return readings
+        return list(map(str, readings))
 
 
 class Wanted(NamedTuple):
