@@ -77,6 +77,21 @@ class Unwrapped:
             yield from console.render(self.content, options.update(width=max(width, options.max_width)))
 
 
+@dataclass(frozen=True, slots=True)
+class Trimmed:
+    """Renders a table without the spaces that pad each line to the width of the longest."""
+
+    content: "RenderableType"
+
+    def __rich_console__(self, console: "Console", options: "ConsoleOptions") -> "RenderResult":
+        from rich.text import Text
+
+        for segments in console.render_lines(self.content, options, pad=False):
+            line = Text.assemble(*((each.text, each.style or "") for each in segments))
+            line.rstrip()
+            yield line
+
+
 def show_table(table: "RenderableType") -> None:
     console().print(table, crop=False)
 

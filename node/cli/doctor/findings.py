@@ -10,7 +10,7 @@ from rich.console import RenderableType
 from rich.table import Table
 
 from ringhold.api.views.errors import runnable
-from ringhold.api.views.output import OutputFormat, OutputView, show, stacked, styled, tab_separated
+from ringhold.api.views.output import OutputFormat, OutputView, Trimmed, show, stacked, styled, tab_separated
 from ringhold.core.text.addresses import parse_address
 from ringhold.core.text.listing import count_text
 
@@ -129,4 +129,4 @@ def findings_table(findings: Sequence[Finding]) -> Iterator[RenderableType]:
     summary = f"{count_text(labels['failure'], 'failure')}, {count_text(labels['warning'], 'warning')}"
     if labels["note"]:
         summary += f", {count_text(labels['note'], 'note')}"
-    yield from (table, "", summary)
+    yield from (Trimmed(table), "", summary)

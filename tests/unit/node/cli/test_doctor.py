@@ -109,6 +109,13 @@ def test_a_cluster_that_is_down_is_a_failure(ringhold: RunCommand) -> None:
     assert (ended.code, ended.out.split(b"\t")[:2]) == (2, [b"failure", b"connection"])
 
 
+def test_no_line_of_the_table_ends_in_a_space(ringhold: RunCommand) -> None:
+    """A terminal or a ticket would wrap the padding of a short line."""
+    lines = ringhold("doctor", "cluster", "--timeout", "0.2").out.splitlines()
+    assert lines[0].startswith(b"failure  connection  ")
+    assert [line for line in lines if line.endswith(b" ")] == []
+
+
 def test_thresholds() -> None:
     """Of syncs, descriptors and certificates."""
     assert [judge_sync(each).level for each in (0.002, 0.02, 1.5)] == ["ok", "warning", "failure"]
