@@ -211,7 +211,7 @@ def test_operands_get_the_form_in_which_the_model_stores_them(model, wanted, exp
         (Order, {"customer": 5}, "has the type str"),
         (Order, {"status": "payed"}, "can't be 'payed'"),
         (Order, {"total": {"$in": [1, "much"]}}, "can't be 'much'"),
-        (Order, {"total": {"$prefix": "1"}}, "is not a string"),
+        (Order, {"total": {"$prefix": "1"}}, "no prefix: select a range"),
         (Order, {"total": {"$date": "2026-01-31"}}, "is not a datetime"),
         (Order, {"created": {"$lt": NAIVE}}, "without a zone"),
         (Order, {"note": {"$elemMatch": {"$eq": "a"}}}, "is not a list"),

@@ -23,6 +23,7 @@ from ringhold import (
     Delete,
     Get,
     Increment,
+    Index,
     InDoubt,
     InvalidRequest,
     KeyNotFound,
@@ -541,6 +542,30 @@ async def test_a_generated_default_stops_only_the_lookup_that_selects_it():
         with pytest.raises(InvalidRequest, match="misses the record 'v/2'"):
             await keys_of(things.find("own", "NEW"))
         assert await keys_of(things.query({"it": "NEW"})) == b"2"
+
+
+@dataclass
+class Ticket:
+    __indexes__ = (Index("by_seat", "seat"),)
+
+    seat: int
+
+
+@virtual_time
+async def test_a_view_is_not_told_to_call_a_method_of_collections():
+    """It has no `ensure_indexes`, even if its model declares the index."""
+    async with client_of(1) as client:
+        for wanted, advice in (({"seat": 1}, "call create_index"), ({"seat": {"$ne": 1}}, "an indexed field")):
+            with pytest.raises(InvalidRequest, match=advice):
+                await view_of(client, Ticket).query(wanted).count()
+
+
+@virtual_time
+async def test_a_text_operator_on_a_date_names_the_way_out():
+    async with client_of(1) as client:
+        for condition in ({"$prefix": "2026-02"}, {"$regex": "^2026-02"}):
+            with pytest.raises(ModelMismatch, match="select a range"):
+                await view_of(client, Wallet).count(filter={"since": condition})
 
 
 class Note(TypedDict):

@@ -561,7 +561,7 @@ def options_of(patch: Patch) -> dict[str, Any]:
 
 def refuse_projection(model: type, options: Options) -> None:
     if options.get("fields") is not None:
-        problem = f"a {model.__name__} would show defaults in place of the fields that were left out"
+        problem = f"{model.__name__} would show defaults in place of the fields that were left out"
         raise InvalidRequest(Reason.QUERY_INVALID, f'{problem}: omit `fields`, or use with_codec("json")')
 
 

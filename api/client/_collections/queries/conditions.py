@@ -533,7 +533,7 @@ class FieldPattern:
 
     def __init__(self, field: FieldDescriptor, operators: Written) -> None:
         if not (field.is_untyped or is_text(field)):
-            raise field.error("is not a string, so no pattern matches it")
+            raise field.error("is not a string, so no pattern matches it: compare it with values or select a range")
         self._field = field
         parser = ConditionParser()
         self._test = compiled(parser.of_field((), operators))

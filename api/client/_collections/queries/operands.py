@@ -153,7 +153,7 @@ def meant_prefix(field: FieldDescriptor, given: Any) -> Notation | Serialized:
         return Notation(untyped(given))
     if field.has_serializer:
         return Serialized(untyped(given))
-    raise field.error("is not a string, so it has no prefix")
+    raise field.error("is not a string, so it has no prefix: select a range with $gte and $lt")
 
 
 def _extended(field: FieldDescriptor, written: Mapping[str, Any]) -> Written:

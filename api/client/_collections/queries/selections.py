@@ -724,7 +724,10 @@ class PlannedSelection:
             fields = tuple(path for path in paths_without_none(self.given) if condition_for_not_none(model, path))[:1]
         if not fields and any(value is None for _, value in selected_values(self.given)):
             return "To find None through an index, also filter on the value of another indexed field."
-        if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
+        if not fields and self._keys.is_of_view:
+            return "To use an index, also filter on the value of an indexed field."
+        is_declared = any(each.fields == fields for each in getattr(model, "__indexes__", ()))
+        if not fields or (is_declared and not self._keys.is_of_view):
             return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
         name = "_".join(["by", *(re.sub(r"\W+", "_", without_sign(each)) for each in fields)])
         name = unused_name(name, {each.name for each in getattr(model, "__indexes__", ())})
