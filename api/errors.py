@@ -421,7 +421,7 @@ class PartlyPatched(RingholdError):
 
     @property
     def patched(self) -> int:
-        """The number of records that the call has patched. A resumed call counts those of the unfinished page."""
+        """The number of records that the call has patched. A resumed call counts the unfinished page's records."""
         return number_in(self.details, "patched") or 0
 
     @property

@@ -160,7 +160,7 @@ def import_file(
     """Store the records of an export or, with `layout.keys` or `number_rows`, the rows of any table.
 
     `file` is a path, or a binary stream, which has JSON unless `layout.form` says otherwise. A checkpoint is kept next
-    to a regular file, and `resume` continues there. The counts are those of the whole file.
+    to a regular file, and `resume` continues there. The counts cover the whole file.
 
     Without `overwrite`, a row is invalid if its key has a record with another value or other index entries. A row that
     equals its record counts as stored, and can only extend its TTL. That check needs the `read` permission.

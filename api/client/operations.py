@@ -86,7 +86,7 @@ Named_co = TypeVar("Named_co", Text, AnyKey, default=Text, covariant=True)
 """The type of the key of an operation. Only the batch of a collection takes `AnyKey`."""
 
 OnLoss: TypeAlias = Literal["refuse", "allow"]
-"""What a write does if it would lose a value, such as that of an excluded field."""
+"""What a write does if it would lose a value, such as an excluded field."""
 
 Consistency: TypeAlias = Literal["linearizable", "stale"]
 """Which writes a read must include: every write acknowledged before the call, or those that any one replica has."""

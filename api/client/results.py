@@ -205,7 +205,7 @@ class Resolution:
     A single write has one result. In a batch, writes to the same partition that have no `request_id` of their own are
     applied together, up to 96 at a time, and share an outcome. Resolving one of them returns the results of all.
 
-    For a transaction, `succeeded` tells whether its changes were made, which are those of `then`. If it is false,
+    For a transaction, `succeeded` tells whether the changes in `then` were made. If it is false,
     either the last result has the error of a refused operation and nothing has changed, or a comparison failed and
     `otherwise` has run. For a transaction across partitions, `results` may be empty near the end of the five minutes
     for which outcomes are stored.

@@ -79,7 +79,7 @@ class RestoreFlags(NamedTuple):
         False
     )
     overwrite: Annotated[
-        bool, option("--overwrite", "First delete all records, or those of KEY, P or Q, after confirmation.")
+        bool, option("--overwrite", "First delete all records, or the records of KEY, P or Q, after confirmation.")
     ] = False
     ttl: Annotated[
         TtlChoice | None,
