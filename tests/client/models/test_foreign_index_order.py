@@ -210,6 +210,25 @@ async def test_an_index_that_keeps_the_order_of_the_type_needs_no_sort():
             await client.drop_index("converting")
 
 
+@pytest.mark.long
+@virtual_time
+async def test_an_order_that_names_the_conversion_and_zone_of_an_index_takes_no_probe_and_no_sort(monkeypatch):
+    monkeypatch.setattr(AsyncCollectionIndexes, "has_match", lambda *_, **__: pytest.fail("a probe was sent"))
+    cases = [
+        (with_field(str), "s:datetime", TIMES),
+        (with_field(str), "s:uuid", UUIDS),
+        (with_field(Any), "s:number", (10, 11, 9)),
+        (Zoned, "s:datetime:zone=Asia/Tokyo", TIMES),
+    ]
+    async with client_of(1, sort_examined_max=1) as client:
+        for model, field, values in cases:
+            await store(client, *having(*values))
+            await client.create_index("converting", prefix="d/", fields=["g", field])
+            for opened in (collection, view):
+                assert await keys_of(opened(client, model).query({"g": "g"}, order_by=field, limit=2)) == b"31", field
+            await client.drop_index("converting")
+
+
 @dataclass
 class Coded:
     g: str
