@@ -236,7 +236,7 @@ SURPRISES = {
     "more than the page size": lambda client: client.batch(Set(f"k-{at}", '{"v": "ab"}') for at in range(20)),
     "more than all pages": lambda client: client.batch(Set(f"k-{at}", '{"v": "A"}') for at in range(300)),
     "another definition": make_caseless,
-    "no index": lambda client: client.drop_index("v"),
+    "no index": lambda client: client.drop_index("v", wait=True),
 }
 
 

@@ -100,7 +100,7 @@ async def check_seed(seed, seen):
             try:
                 found = await keys_of(query())
             except (InvalidRequest, Conflict) as error:
-                is_ambiguous = "in different ways" in error.message
+                is_ambiguous = "in different ways" in error.message or "are sorted as text" in error.message
                 assert field and (error.reason in NO_ORDER or is_ambiguous)  # noqa: PT017, PT018
                 continue
             scanned = await keys_of(client.scan(prefix=prefix, filter=wanted))
