@@ -5,7 +5,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
-from external.kubernetes.images import build_image, check_out
+from external.kubernetes.images import build_release
 from external.kubernetes.manual import upgrade_runbook
 from external.kubernetes.namespace import is_ready
 from external.kubernetes.places import REPOSITORY
@@ -24,9 +24,8 @@ ROLLOUT_CALL_S_MAX = 3
 
 @pytest.fixture(scope="module")
 def store(new_namespace):
-    store, release = new_namespace("disruptions"), check_out(RELEASE_0_12.commit)
-    build_image(release)
-    store.use_manifests_of(release)
+    store = new_namespace("disruptions")
+    store.use_manifests_of(build_release(RELEASE_0_12.commit))
     store.create_cluster_secret()
     store.shell("kubectl apply -k manifests/overlays/open")
     store.wait_for_nodes(3)
