@@ -70,7 +70,7 @@ def deploy(site: Site) -> None:
     connection = "--endpoints 10.0.0.1:50051 --tls-ca-file /etc/ringhold/ca.crt"
     remote = site.hosts[1].try_run(f"ringhold user create root --role admin --timeout 3 {connection}")
     assert remote.returncode != 0, "another machine has created the first user"
-    assert "--endpoints ADDRESS" in remote.stdout, remote.stdout
+    assert f"ringhold user create root --role admin {connection}`" in remote.stdout, remote.stdout
     all_nodes = connection.replace("10.0.0.1:50051", "10.0.0.1:50051,10.0.0.2:50051,10.0.0.3:50051")
     site.hosts[2].run(f"ringhold set hello world {all_nodes}")  # the client must find the node that serves it
     site.follow("deploy.md", "Create the first user")
