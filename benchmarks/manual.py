@@ -39,6 +39,8 @@ from .versus.plain_calls import REPEATED
 Machine: TypeAlias = Mapping[str, str]
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
+GAPS = Path(__file__).with_name("GAPS.md")
+STAGES_IN_GAPS = ("wide", "queries")
 README = Path(__file__).parents[1] / "README.md"
 PLAN = Plan(pace=Pace(rounds=3, run_s=2.0), kills=6)
 SYSTEMS = {name_of(engine): title for engine, title in ENGINES.items()} | {each: each for each in PEERS}
@@ -323,7 +325,7 @@ def run_stages(names: Sequence[str], machine: Machine) -> list[str]:
         try:
             text = f"{stage.run(machine)}\n\n{stamp(machine, stage.needs)}"
             print(f"{text}\n\n{name} took {time.monotonic() - began:.0f} s", flush=True)
-            write(PAGE, name, text)
+            write(GAPS if name in STAGES_IN_GAPS else PAGE, name, text)
             write(README, "headline", headline(PAGE.read_text()))
         except Exception:  # the clients of four systems raise their own errors, and none may cost the later stages
             traceback.print_exc()

@@ -215,7 +215,9 @@ def test_a_wrong_total_fails_the_run() -> None:
 
 def test_the_page_has_a_section_for_each_stage() -> None:
     """No stage measures for minutes and then finds no place for its table, and no table lacks its stage."""
-    assert sorted(re.findall(r"<!-- measured: (\w+) -->", manual.PAGE.read_text())) == sorted(manual.STAGES)
+    of_page, of_gaps = (re.findall(r"<!-- measured: (\w+) -->", it.read_text()) for it in (manual.PAGE, manual.GAPS))
+    assert sorted(of_page + of_gaps) == sorted(manual.STAGES)
+    assert tuple(of_gaps) == manual.STAGES_IN_GAPS
 
 
 def test_the_readme_agrees_with_the_page() -> None:
