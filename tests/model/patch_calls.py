@@ -90,6 +90,8 @@ class DeleteQuery(QuietQuery):
         return await session.client.query(filters.as_meant(self.filter), prefix=self.prefix, allow_scan=True).delete()
 
     def expect(self, model: Model, world: World) -> Any:
+        if self.filter == "{}" and not self.prefix:
+            raise Refused("QUERY_INVALID")
         records = model.records.items()
         keys = [key for key, it in records if key.startswith(self.prefix) and filters.matches(self.filter, it.value)]
         for key in keys:
