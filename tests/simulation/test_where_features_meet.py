@@ -24,7 +24,7 @@ class Bug(NamedTuple):
 
 BUGS = {
     "refused_branch_commits_without_claims": Bug(
-        170,
+        272,
         {"transactions", "patches", "unique_indexes", "patch_budget"},
         "without its claim|both have the|failed in a healthy cluster",
     ),
