@@ -18,6 +18,7 @@ SCRIPTS = dict.fromkeys([*(script for script, _ in BUG_SCRIPTS.values()), *PATH_
     "leader_gives_up_with_an_entry_in_flight",
     "request_is_retried_after_its_window",
     "leader_gets_only_heartbeats",
+    "last_supporter_restarts",
     "damaged_row_is_read",
     "node_starts_on_an_outdated_copy",
     "engine_is_removed_from_an_outdated_copy",

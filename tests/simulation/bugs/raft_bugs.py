@@ -408,7 +408,6 @@ RAFT_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (
     lease_without_drift_margin,
     vote_granted_while_supporting,
     acknowledged_before_sync,
-    restarted_replica_votes_at_once,
     lease_kept_after_transfer,
     conflicting_entries_kept,
     read_without_confirmation,
@@ -429,6 +428,7 @@ RARE_RAFT_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (
     commit_beyond_last_new_entry,
     read_joins_earlier_round,
     late_answer_ends_support,
+    restarted_replica_votes_at_once,
 )
 """Bugs that dozens of seeds do not detect, because they need a rare sequence of events. Each is detected by a
 scenario in tests/unit/node/state/raft/test_scenarios.py."""

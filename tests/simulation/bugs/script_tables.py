@@ -21,6 +21,7 @@ BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
     ),
     "expired_request_applied_again": (raft_scripts.request_is_retried_after_its_window, "was applied .* and again"),
     "lease_counted_from_receipt": (raft_scripts.leader_gets_only_heartbeats, "has a lease .* has committed in term"),
+    "restarted_replica_votes_at_once": (raft_scripts.last_supporter_restarts, "has a lease .* has committed in term"),
     "query_skips_lease_check": (raft_scripts.deposed_leader_is_queried, "is missing"),
     "bad_checksum_served": (storage_scripts.damaged_row_is_read, "was read, but no Set wrote it"),
     "copied_disk_accepted": (storage_scripts.node_starts_on_an_outdated_copy, "which runs on a copy of a disk"),

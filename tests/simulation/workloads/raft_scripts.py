@@ -2,6 +2,7 @@
 
 import asyncio
 
+from ringhold.node.state.raft.states import ReplicaRole
 from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
 
 from ..checkers.history import Mutation
@@ -53,6 +54,19 @@ async def leader_gets_only_heartbeats(cluster: ScriptedCluster) -> None:
     cluster.block_from(leader)
     cluster.block_to(leader, Channel.RAFT, Channel.REQUESTS)
     await cluster.wait_until(lambda: leader_of(GROUP, followers) is not None)
+
+
+async def last_supporter_restarts(cluster: ScriptedCluster) -> None:
+    """The leader's lease rests on one follower, which restarts while the other one asks for votes."""
+    leader, supporter, candidate = cluster.leader_first()
+    cluster.network.block(leader.name, candidate.name)
+    cluster.network.block(candidate.name, leader.name)
+    replica = candidate.node.groups._replicas[GROUP]
+    await cluster.wait_until(lambda: replica.role is ReplicaRole.PRE_CANDIDATE)
+    cluster.isolate(leader)
+    supporter.crash(0.0, silently=False)
+    supporter.boot()
+    await cluster.wait_until(lambda: leader_of(GROUP, [supporter, candidate]) is not None)
 
 
 async def deposed_leader_is_queried(cluster: ScriptedCluster) -> None:
