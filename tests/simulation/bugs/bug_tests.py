@@ -94,21 +94,20 @@ FOUND_BY_MORE_SEEDS = frozenset(
 
 
 LIKELY_SEEDS = {
-    "lease_not_checked": 2,
+    "conflicting_entries_kept": 2,
+    "fingerprint_covers_derived_entries": 1,
+    "lease_not_checked": 1,
     "lease_without_drift_margin": 2,
-    "lost_batches_not_noticed": 2,
-    "mark_written_before_sync": 4,
-    "marker_after_broken_hold": 1,
+    "mark_written_before_sync": 7,
     "node_removed_while_holding_replicas": 4,
-    "old_replica_id_accepted": 1,
     "rebalancers_of_any_epoch": 1,
-    "rebuilt_node_bootstraps_again": 1,
     "replica_destroyed_before_commit": 1,
     "replica_id_reused": 1,
-    "stale_epoch_accepted": 5,
+    "stale_epoch_accepted": 4,
     "visible_before_commit": 4,
+    "vote_granted_while_supporting": 1,
     "voter_added_without_learner_phase": 1,
-    "write_retried_without_id": 10,
+    "write_retried_without_id": 5,
 }
 """The seed to try first, if it is not 0. An outdated one costs only time: `make sim-bugs` prints the right one."""
 
