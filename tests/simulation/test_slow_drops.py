@@ -1,0 +1,56 @@
+"""The checkers accept the refusal of an explicit entry while its name is being dropped, and at no other time."""
+
+from simulation.checkers.index_ledger import KEYS
+from simulation.checkers.index_model import Definition
+from simulation.workloads.document_workload import CONTESTED
+from simulation.workloads.mixed_run import run_mixed
+from simulation.workloads.swarm import Draw
+from simulation.workloads.workload import WorkloadSettings
+
+from ringhold.node.control.indexes.builder import IndexBuilder
+from ringhold.node.state.statemachine import derivation
+
+DRAW = Draw.only(0, "documents", faults_s=0)
+REFUSED = "explicit entry refused during a drop"
+
+
+async def write_explicit_entry(administrator):
+    administrator._settings = WorkloadSettings(0.04, 1.0, may_fail=False)
+    await administrator._send_one(administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"}))
+
+
+def test_a_drop_may_outlast_a_write(monkeypatch):
+    async def take_no_step(self, group):
+        return False
+
+    async def script(run):
+        await run.start()
+        documents = run.activities["documents"]
+        await documents.administrator.create(CONTESTED, Definition(b"", ("city",)))
+        await documents.wait_for_builds()
+        monkeypatch.setattr(IndexBuilder, "_advance", take_no_step)
+        await documents.administrator.drop(CONTESTED)
+        await write_explicit_entry(documents.administrator)
+
+    result = run_mixed(DRAW, script)
+    assert not result.violations, result.describe()
+    assert result.counts[REFUSED] == 1
+
+
+def test_the_same_refusal_without_a_drop_is_a_violation(monkeypatch):
+    check = derivation._check_explicit
+    monkeypatch.setattr(
+        derivation, "_check_explicit", lambda content, declared, _: check(content, declared, {CONTESTED})
+    )
+
+    async def script(run):
+        await run.start()
+        documents = run.activities["documents"]
+        await documents.administrator.create("first", Definition(b"", ("city",)))
+        await documents.wait_for_builds()
+        await write_explicit_entry(documents.administrator)
+
+    result = run_mixed(DRAW, script)
+    assert "failed in a healthy cluster" in result.violations[0]
+    assert "takes explicit entries once" in result.violations[0]
+    assert not result.counts[REFUSED]
