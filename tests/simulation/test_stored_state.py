@@ -1,11 +1,17 @@
 """The checker of stored replicas, on equal and on manipulated engines."""
 
-from simulation.checkers.stored_state import applied_indexes, check_group, compare_replicas, replicas_of
+import pytest
+from simulation.checkers.stored_state import applied_indexes, check_gaps, check_group, compare_replicas, replicas_of
+from support import record_group
+from support.indexed_group import IndexedGroup
 from support.memory_engine import MemoryEngine
 from support.rows import command_of, delete_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.node.state.statemachine.array_fields import ArrayFields
 from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.operations import encode_set
 from ringhold.node.state.statemachine.records import RecordStateMachine
 from ringhold.node.state.statemachine.staged import StagedBatch
 from ringhold.node.state.storage.engine import WriteBatch
@@ -76,3 +82,12 @@ def test_manipulated_replicas_fail() -> None:
 def test_a_lagging_replica_is_reported() -> None:
     """The applied index of each replica is reported, so that a run can wait until all are equal."""
     assert applied_indexes({"n1": replica(), "n2": replica(2)}, GROUP) == {"n1": 3, "n2": 2}
+
+
+@pytest.mark.parametrize(("field", "problems"), [("tags", 1), ("tags:words", 0)])
+def test_a_gap_must_be_noted_unless_the_index_has_words(field, problems, monkeypatch):
+    monkeypatch.setattr(ArrayFields, "add_gaps", lambda *_: None)
+    group = IndexedGroup(IndexDefinition.parse("i", b"", [field]))
+    group.apply(group.derived(encode_set(b"k", b'{"tags": []}')))
+    assert load_state(group.rows, record_group.GROUP).gapless_indexes
+    assert len(check_gaps(group.rows, record_group.GROUP)) == problems

@@ -142,7 +142,8 @@ def check_gaps(engine: Engine, group: int) -> list[str]:
     records = stored_records(engine, group)
     problems = []
     for index in outline.definitions_in((READY,)):
-        if outline.ready_ids[index.stored_name] not in gapless:
+        # An index of words lacks all records without words, so it serves neither `$ne: null` nor a sort.
+        if index.has_words or outline.ready_ids[index.stored_name] not in gapless:
             continue
         not_null = parse_filter(json.dumps({path_text(own_path(index.fields[0])): {"$ne": None}}))
         for key, record in records.items():
