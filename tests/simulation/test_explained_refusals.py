@@ -1,14 +1,16 @@
-"""The checkers accept the refusal of an explicit entry while its name is being dropped, and at no other time."""
+"""The checkers accept a refusal that the manual allows, but only where its cause is present."""
 
+import pytest
 from simulation.checkers.index_ledger import KEYS
 from simulation.checkers.index_model import Definition
-from simulation.workloads.document_workload import CONTESTED
+from simulation.workloads.document_workload import CONTESTED, Step
 from simulation.workloads.mixed_run import run_mixed
 from simulation.workloads.swarm import Draw
 from simulation.workloads.workload import WorkloadSettings
 
+from ringhold import Patch
 from ringhold.node.control.indexes.builder import IndexBuilder
-from ringhold.node.state.statemachine import derivation
+from ringhold.node.state.statemachine import derivation, patch_results
 
 DRAW = Draw.only(0, "documents", faults_s=0)
 REFUSED = "explicit entry refused during a drop"
@@ -54,3 +56,25 @@ def test_the_same_refusal_without_a_drop_is_a_violation(monkeypatch):
     assert "failed in a healthy cluster" in result.violations[0]
     assert "takes explicit entries once" in result.violations[0]
     assert not result.counts[REFUSED]
+
+
+@pytest.mark.parametrize(("limits", "violations"), [(["filter_work"], 0), ([], 1)])
+def test_a_second_condition_exceeds_only_the_small_budget(limits, violations, monkeypatch):
+    monkeypatch.setattr(patch_results, "FILTER_WORK_MAX", 0)
+
+    async def script(run):
+        await run.start()
+        administrator = run.activities["documents"].administrator
+        await administrator.set(KEYS[0], city="a")
+
+        def patch():
+            changes, wanted = {"write": f"#{len(run.ledgers.documents.writes)}"}, {"city": "a"}
+            write = administrator._new_write(KEYS[0], changes=changes, if_matches=wanted)
+            return Step(write, Patch(KEYS[0], changes, add={"n": 1}, if_matches=wanted))
+
+        await administrator._send_batch([patch(), patch()])
+        await run.simulator._wait_until_applied()
+
+    result = run_mixed(Draw.only(0, "documents", limits=limits, faults_s=0), script)
+    assert result.counts["write: PATCHES_TOO_LARGE"] == 1
+    assert len(result.violations) == violations, result.describe()
