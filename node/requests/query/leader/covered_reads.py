@@ -37,11 +37,10 @@ class IndexFacts(NamedTuple):
 
 def covered_page(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
     """Drop the filter of a page if each selected entry proves a match, and no record can have two of them."""
-    test = spec.test
-    if not test.is_covered or test.once or spec.source.is_merged:
+    test, index_id = spec.test, spec.source.declared.get(spec.source.index)
+    if not test.is_covered or index_id is None or test.once or spec.source.is_merged:
         return spec
-    is_proved = _has_no_nested_arrays(spec.source.declared[spec.source.index], viewed)
-    return spec.with_test(filter=None, entries=None) if is_proved else spec
+    return spec.with_test(filter=None, entries=None) if _has_no_nested_arrays(index_id, viewed) else spec
 
 
 def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> Sliced[QuerySpec]:
