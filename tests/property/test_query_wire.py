@@ -10,6 +10,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ringhold.core.language.aggregates.aggregations import Aggregation
 from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_values import COMPOUND
 from ringhold.core.wire.merge import NodeMatches
 from ringhold.node.requests.query import wire
 from ringhold.node.requests.query.leader.local_query import NodeAnswer
@@ -42,14 +43,15 @@ flags, blobs, numbers, names = st.booleans(), st.binary(max_size=3), st.integers
 few = st.integers(0, 2)
 places = st.sampled_from([frozenset(), frozenset({1})])
 bounds = st.builds(Bounds, blobs, blobs)
+compound_bounds = st.builds(Bounds, blobs.map(COMPOUND.__add__), blobs)
 
 
 def lists(items, min_size=0):
     return st.lists(items, min_size=min_size, max_size=2)
 
 
-branches = st.builds(IndexBranch, names, lists(bounds), flags, few) | st.builds(
-    IndexBranch, names, lists(bounds), flags, few, lists(bounds), few
+branches = st.builds(IndexBranch, names, lists(compound_bounds), flags, few) | st.builds(
+    IndexBranch, names, lists(compound_bounds), flags, few, lists(compound_bounds), few
 )
 
 
@@ -79,7 +81,7 @@ def specs(draw):
     rivals = st.builds(Rivals, lists(numbers), blobs, st.integers(1, 9), value, numbers)
     spec = spec.with_test(rivals=spec.test.filter and draw(st.none() | rivals))
     if kind == "merged":
-        return spec.with_source(ranges=draw(lists(bounds, 1)), merged_fields=1)
+        return spec.with_source(ranges=draw(lists(compound_bounds, 1)), merged_fields=1)
     if kind == "united":
         united = draw(lists(branches, 1))
         ranges = united_ranges(each.ranges for each in united)

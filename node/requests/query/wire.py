@@ -16,6 +16,7 @@ from ringhold.core.language.aggregates.aggregations import decode_aggregation
 from ringhold.core.language.filters.parsing import parse_call_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
 from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_values import COMPOUND
 from ringhold.core.language.values.paths import PATH_BYTES_MAX
 from ringhold.core.wire.merge import NodeMatches
 
@@ -261,8 +262,16 @@ def _check_query(request: QueryRequest) -> None:
         request.merged_fields >= FIELDS_MAX or not request.ranges or not request.filter or request.count_only
     ):
         raise _invalid("the query can't merge these ranges")
+    if request.merged_fields:
+        _check_compound(request.ranges)
     if len(request.fields) > PATHS_MAX or any(len(path) > PATH_BYTES_MAX for path in request.fields):
         raise _invalid("the query has invalid paths")
+
+
+def _check_compound(ranges: Iterable[EntryRange]) -> None:
+    """A merge cuts off the leading fields of each entry. Any other entry would then pass for a damaged one."""
+    if any(each.start < each.end and not each.start.startswith(COMPOUND) for each in ranges):
+        raise _invalid("the query merges a range that has no compound values")
 
 
 def _encode_ranges(query: QueryRequest, source: Source) -> None:
@@ -292,6 +301,11 @@ def _decode_branches(query: QueryRequest) -> list[IndexBranch]:
     fields = query.order_fields + max([each.merged_fields for each in sent])
     if fields > FIELDS_MAX or (query.order_fields and query.count_only):
         raise _invalid("the query can't merge these indexes")
+    if query.HasField("aggregate") and query.start < query.end:
+        raise _invalid("an aggregate over united indexes has no bounds")
+    for each in sent:
+        if query.order_fields and each.is_compound:
+            _check_compound([*each.ranges, *each.narrow_ranges])
     return [
         IndexBranch(
             index=each.index,

@@ -195,6 +195,8 @@ def test_any_position_divides_the_entries_of_a_branch_as_it_divides_their_pairs(
         {"merged_fields": 1},
         {"order_fields": 5},
         {"order_fields": 1, "count_only": True},
+        {"order_fields": 1, "united": [{"is_compound": True, "ranges": [{"start": b"\0", "end": b"\xff"}]}]},
+        {"aggregate": {"prefix": b"k"}, "count_only": True, "start": b"v\0\1", "end": b"v\0\2"},
         {"united": [{}] * 127},
         {"united": [{"ranges": [{}] * 2_499}]},
     ],
@@ -204,3 +206,14 @@ def test_a_leader_refuses_a_union_that_no_gateway_sends(damage):
     request.MergeFrom(QueryRequest(**damage))
     with pytest.raises(RingholdError, match=r"unite|merge"):
         decode_query(request)
+
+
+def test_a_leader_merges_only_ranges_of_compound_values():
+    def merging(start, end):
+        ranges = [{"start": start, "end": end}]
+        return QueryRequest(index="i", filter='{"a":1}', limit=1, bytes_max=1, merged_fields=1, ranges=ranges)
+
+    assert decode_query(merging(join_fields([]), b"\xff")).source.is_merged
+    assert decode_query(merging(b"\0", b"\0")).source.is_merged
+    with pytest.raises(RingholdError, match="no compound values"):
+        decode_query(merging(b"\0", b"\xff"))
