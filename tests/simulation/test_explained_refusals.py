@@ -1,14 +1,17 @@
 """The checkers accept a refusal that the manual allows, but only where its cause is present."""
 
+import asyncio
+
 import pytest
 from simulation.checkers.index_ledger import KEYS
 from simulation.checkers.index_model import Definition
-from simulation.workloads.document_workload import CONTESTED, Step
+from simulation.workloads.document_workload import CONTESTED, LAST_ATTEMPTS_S, Step
 from simulation.workloads.mixed_run import run_mixed
 from simulation.workloads.swarm import Draw
 from simulation.workloads.workload import WorkloadSettings
 
 from ringhold import Patch
+from ringhold.api.errors import error_for
 from ringhold.node.control.indexes.builder import IndexBuilder
 from ringhold.node.state.statemachine import derivation, patch_results
 
@@ -21,22 +24,35 @@ async def write_explicit_entry(administrator):
     await administrator._send_one(administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"}))
 
 
-def test_a_drop_may_outlast_a_write(monkeypatch):
+@pytest.mark.parametrize(
+    ("is_name_reused", "reason", "is_explained"),
+    [(False, None, True), (False, "IN_DOUBT", True), (False, "LOCKED", False), (True, "IN_DOUBT", False)],
+)
+def test_a_drop_may_outlast_a_write(is_name_reused, reason, is_explained, monkeypatch):
+    """With a `reason`, the checker is only told that the write has failed for it."""
+
     async def take_no_step(self, group):
         return False
 
     async def script(run):
         await run.start()
         documents = run.activities["documents"]
-        await documents.administrator.create(CONTESTED, Definition(b"", ("city",)))
+        administrator, definition = documents.administrator, Definition(b"", ("city",))
+        await administrator.create(CONTESTED, definition)
         await documents.wait_for_builds()
         monkeypatch.setattr(IndexBuilder, "_advance", take_no_step)
-        await documents.administrator.drop(CONTESTED)
-        await write_explicit_entry(documents.administrator)
+        await administrator.drop(CONTESTED)
+        if is_name_reused:
+            await administrator.create(CONTESTED, definition)
+        await asyncio.sleep(2 * LAST_ATTEMPTS_S)
+        if reason is None:
+            await write_explicit_entry(administrator)
+        else:
+            write, _ = administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"})
+            administrator._check_write_failure(error_for(reason, "it has failed"), [write])
 
     result = run_mixed(DRAW, script)
-    assert not result.violations, result.describe()
-    assert result.counts[REFUSED] == 1
+    assert (len(result.violations), result.counts[REFUSED]) == (not is_explained, is_explained), result.describe()
 
 
 def test_the_same_refusal_without_a_drop_is_a_violation(monkeypatch):
