@@ -1,11 +1,10 @@
 """The checkers accept a refusal that the manual allows, but only where its cause is present."""
 
-import asyncio
-
 import pytest
 from simulation.checkers.index_ledger import KEYS
 from simulation.checkers.index_model import Definition
-from simulation.workloads.document_workload import CONTESTED, LAST_ATTEMPTS_S, Step
+from simulation.workloads import document_workload
+from simulation.workloads.document_workload import CONTESTED, Step
 from simulation.workloads.mixed_run import run_mixed
 from simulation.workloads.swarm import Draw
 from simulation.workloads.workload import WorkloadSettings
@@ -30,6 +29,7 @@ async def write_explicit_entry(administrator):
 )
 def test_a_drop_may_outlast_a_write(is_name_reused, reason, is_explained, monkeypatch):
     """With a `reason`, the checker is only told that the write has failed for it."""
+    monkeypatch.setattr(document_workload, "LAST_ATTEMPTS_S", 0.0)
 
     async def take_no_step(self, group):
         return False
@@ -44,7 +44,7 @@ def test_a_drop_may_outlast_a_write(is_name_reused, reason, is_explained, monkey
         await administrator.drop(CONTESTED)
         if is_name_reused:
             await administrator.create(CONTESTED, definition)
-        await asyncio.sleep(2 * LAST_ATTEMPTS_S)
+        await run.simulator._wait_until_applied()
         if reason is None:
             await write_explicit_entry(administrator)
         else:
