@@ -31,7 +31,7 @@ BUGS = {
     "batch_goes_on_behind_a_failed_command": Bug(
         177, {"batches", "impatient_callers", "commands"}, "follows it in its batch|has overtaken"
     ),
-    "patch_computed_from_a_duplicate": Bug(15, {"batches", "patches", "unique_indexes"}, "failed in a healthy cluster"),
+    "patch_computed_from_a_duplicate": Bug(55, {"batches", "patches", "unique_indexes"}, "failed in a healthy cluster"),
     "cancelled_caller_leaves_locks": Bug(3, {"transactions", "impatient_callers"}, "keeps its locks"),
 }
 
