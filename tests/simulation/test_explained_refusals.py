@@ -1,7 +1,7 @@
 """The checkers accept a refusal that the manual allows, but only where its cause is present."""
 
 import pytest
-from simulation.checkers.index_ledger import KEYS
+from simulation.checkers.index_ledger import KEYS, group_of
 from simulation.checkers.index_model import Definition
 from simulation.workloads import document_workload
 from simulation.workloads.document_workload import CONTESTED, Step
@@ -18,6 +18,10 @@ DRAW = Draw.only(0, "documents", faults_s=0)
 REFUSED = "explicit entry refused during a drop"
 
 
+async def take_no_step(self, group):
+    return False
+
+
 async def write_explicit_entry(administrator):
     administrator._settings = WorkloadSettings(0.04, 1.0, may_fail=False)
     await administrator._send_one(administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"}))
@@ -30,9 +34,6 @@ async def write_explicit_entry(administrator):
 def test_a_drop_may_outlast_a_write(is_name_reused, reason, is_explained, monkeypatch):
     """With a `reason`, the checker is only told that the write has failed for it."""
     monkeypatch.setattr(document_workload, "LAST_ATTEMPTS_S", 0.0)
-
-    async def take_no_step(self, group):
-        return False
 
     async def script(run):
         await run.start()
@@ -50,6 +51,30 @@ def test_a_drop_may_outlast_a_write(is_name_reused, reason, is_explained, monkey
         else:
             write, _ = administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"})
             administrator._check_write_failure(error_for(reason, "it has failed"), [write])
+
+    result = run_mixed(DRAW, script)
+    assert (len(result.violations), result.counts[REFUSED]) == (not is_explained, is_explained), result.describe()
+
+
+@pytest.mark.parametrize(
+    ("is_same_partition", "has_call_failed", "is_explained"),
+    [(True, False, True), (False, True, True), (False, False, False)],
+)
+def test_a_drop_holds_up_only_its_partition_of_a_batch(is_same_partition, has_call_failed, is_explained, monkeypatch):
+    monkeypatch.setattr(IndexBuilder, "_advance", take_no_step)
+    other_key = next(key for key in KEYS[1:] if (group_of(key) == group_of(KEYS[0])) == is_same_partition)
+
+    async def script(run):
+        await run.start()
+        administrator = run.activities["documents"].administrator
+        await administrator.create(CONTESTED, Definition(b"", ("city",)))
+        await administrator.drop(CONTESTED)
+        await run.simulator._wait_until_applied()
+        held, _ = administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"})
+        plain, _ = administrator._set_of(other_key, {})
+        error = error_for("OVERLOADED", "it has failed")
+        outcomes = [error if has_call_failed else error_for("OVERLOADED", "it was held up"), error]
+        administrator._check_failure_in_batch(error, plain, [held, plain], outcomes)
 
     result = run_mixed(DRAW, script)
     assert (len(result.violations), result.counts[REFUSED]) == (not is_explained, is_explained), result.describe()
