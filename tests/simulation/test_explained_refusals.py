@@ -4,13 +4,14 @@ import pytest
 from simulation.checkers.index_ledger import KEYS, group_of
 from simulation.checkers.index_model import Definition
 from simulation.workloads import document_workload
-from simulation.workloads.document_workload import CONTESTED, Step
+from simulation.workloads.document_workload import CONTESTED, Comparison, Step, is_counted
 from simulation.workloads.mixed_run import run_mixed
 from simulation.workloads.swarm import Draw
 from simulation.workloads.workload import WorkloadSettings
 
 from ringhold import Patch
 from ringhold.api.errors import error_for
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.control.indexes.builder import IndexBuilder
 from ringhold.node.state.statemachine import derivation, patch_results
 
@@ -119,3 +120,29 @@ def test_a_second_condition_exceeds_only_the_small_budget(limits, violations, mo
     result = run_mixed(Draw.only(0, "documents", limits=limits, faults_s=0), script)
     assert result.counts["write: PATCHES_TOO_LARGE"] == 1
     assert len(result.violations) == violations, result.describe()
+
+
+@pytest.mark.parametrize(("features", "violations"), [(["impatient_callers"], 0), ([], 1)])
+def test_a_refusal_for_the_level_leaves_a_given_up_attempt_in_doubt(features, violations, monkeypatch):
+    async def script(run):
+        await run.start()
+        administrator = run.activities["documents"].administrator
+        administrator._settings = WorkloadSettings(0.04, 10.0, may_fail=False)
+        call, lost = administrator._network.call, []
+
+        async def lose_first_attempt(address, request, timeout_s):
+            if isinstance(request, kv_pb2.TransactRequest) and not lost:
+                lost.append(request)
+                raise error_for("NO_ANSWER", "no answer came in time")
+            return await call(address, request, timeout_s)
+
+        monkeypatch.setattr(administrator._network, "call", lose_first_attempt)
+        judgment = administrator._judgment(KEYS[0], {"field": "n", "operator": "OPERATOR_EQUAL", "operand": "1"})
+        when = Comparison(kv_pb2.Comparison(key=KEYS[0], **judgment), is_counted)
+        await administrator._send_transaction([when], [administrator._set_of(KEYS[0], {})], [])
+        await run.simulator._wait_until_applied()
+
+    result = run_mixed(Draw.only(0, "documents", "previous_level", *features, faults_s=0), script)
+    assert len(result.violations) == violations, result.describe()
+    assert result.counts["judgment not enabled"] == 1 - violations
+    assert all("IN_DOUBT" in each and "needs feature level" in each for each in result.violations)
