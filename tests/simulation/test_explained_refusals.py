@@ -16,6 +16,7 @@ from ringhold.node.control.indexes.builder import IndexBuilder
 from ringhold.node.state.statemachine import derivation, patch_results
 
 DRAW = Draw.only(0, "documents", faults_s=0)
+IMPATIENT = Draw.only(0, "documents", "impatient_callers", faults_s=0)
 REFUSED = "explicit entry refused during a drop"
 
 
@@ -29,10 +30,19 @@ async def write_explicit_entry(administrator):
 
 
 @pytest.mark.parametrize(
-    ("is_name_reused", "reason", "is_explained"),
-    [(False, None, True), (False, "IN_DOUBT", True), (False, "LOCKED", False), (True, "IN_DOUBT", False)],
+    ("draw", "is_name_reused", "reason", "is_explained"),
+    [
+        (DRAW, False, None, True),
+        (DRAW, False, "IN_DOUBT", True),
+        (DRAW, False, "LOCKED", False),
+        (DRAW, True, "IN_DOUBT", False),
+        (DRAW, False, "NO_ANSWER", False),
+        (IMPATIENT, False, "NO_ANSWER", True),
+        (IMPATIENT, False, "CONNECTION_LOST", True),
+        (IMPATIENT, True, "NO_ANSWER", False),
+    ],
 )
-def test_a_drop_may_outlast_a_write(is_name_reused, reason, is_explained, monkeypatch):
+def test_a_drop_may_outlast_a_write(draw, is_name_reused, reason, is_explained, monkeypatch):
     """With a `reason`, the checker is only told that the write has failed for it."""
     monkeypatch.setattr(document_workload, "LAST_ATTEMPTS_S", 0.0)
 
@@ -53,7 +63,7 @@ def test_a_drop_may_outlast_a_write(is_name_reused, reason, is_explained, monkey
             write, _ = administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"})
             administrator._check_write_failure(error_for(reason, "it has failed"), [write])
 
-    result = run_mixed(DRAW, script)
+    result = run_mixed(draw, script)
     assert (len(result.violations), result.counts[REFUSED]) == (not is_explained, is_explained), result.describe()
 
 
