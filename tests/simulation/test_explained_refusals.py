@@ -91,6 +91,25 @@ def test_a_drop_holds_up_only_its_partition_of_a_batch(is_same_partition, has_ca
     assert (len(result.violations), result.counts[REFUSED]) == (not is_explained, is_explained), result.describe()
 
 
+def test_a_drop_holds_up_the_later_chunks_of_a_batch(monkeypatch):
+    monkeypatch.setattr(IndexBuilder, "_advance", take_no_step)
+    other_keys = [key for key in KEYS if group_of(key) != group_of(KEYS[0])][:3]
+
+    async def script(run):
+        await run.start()
+        administrator = run.activities["documents"].administrator
+        await administrator.create(CONTESTED, Definition(b"", ("city",)))
+        await administrator.drop(CONTESTED)
+        administrator._settings = WorkloadSettings(0.04, 1.0, may_fail=False)
+        held = administrator._set_of(KEYS[0], {}, **{CONTESTED: "a"})
+        outcomes = await administrator._send_batch([held, *(administrator._set_of(key, {}) for key in other_keys)])
+        assert "was not sent" in outcomes[-1].message
+        await run.simulator._wait_until_applied()
+
+    result = run_mixed(Draw.only(0, "documents", limits=["batch_chunks"], faults_s=0), script)
+    assert (result.violations, result.counts[REFUSED]) == ([], 2), result.describe()
+
+
 def test_the_same_refusal_without_a_drop_is_a_violation(monkeypatch):
     check = derivation._check_explicit
     monkeypatch.setattr(
